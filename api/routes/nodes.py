@@ -128,7 +128,7 @@ async def change_labels(call: Call) -> Response:
 
 
 async def remove_node(call: Call) -> Response:
-    """Remove a node from the cluster. With `force`, it may still have containers."""
+    """Remove a node from the cluster. With `force`, it may still have containers, or write volumes with copies."""
     node_id = call.path["node_id"]
     await call.propose(RemoveNode(node_id=node_id, force=call.query.boolean("force")))
     message = (
@@ -156,7 +156,7 @@ async def lock_out_node(call: Call) -> Response:
 
 
 async def leave(call: Call) -> Response:
-    """Make a node leave the cluster. Its containers move to other nodes, and its daemon stops."""
+    """Make a node leave the cluster. Its containers and volumes with copies move, and its daemon stops."""
     node = find(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()

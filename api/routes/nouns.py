@@ -55,6 +55,7 @@ from api.routes import (
     users,
     volume_copies,
     volume_data,
+    volume_moves,
     volumes,
 )
 
@@ -80,6 +81,7 @@ MODULES = (
     volumes,
     volume_copies,
     volume_data,
+    volume_moves,
     kept_copies,
     backup_schedules,
     secrets,

@@ -137,7 +137,7 @@ async def update_volume(call: Call) -> Response:
         refuse_problems(unreadable("size", memory_bytes, body.size))
     elif policy is None:
         raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
-    _authorise_companions(call, volume)
+    authorise_companions(call, volume)
     if volume.name in call.state.volume_policies:
         # The command has all fields, so it would undo a change that another request makes meanwhile.
         call = call.add_guard(Guard("volume_policies", volume.name, digest_row(before)), is_first=True)
@@ -159,7 +159,7 @@ def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Ite
         yield "size: if the volume has more data than its new limit, writes fail: see `hivemind volume usage`"
 
 
-def _authorise_companions(call: Call, volume: Volume) -> None:
+def authorise_companions(call: Call, volume: Volume) -> None:
     """Raise PermissionDenied if the volume is mounted together with one that the user may not change.
 
     Only apps of the first version can mount the volumes of other namespaces.
@@ -183,7 +183,7 @@ async def promote_volume(call: Call) -> Response:
     body = await call.decode_body(PromotionBody) if await call.has_body() else PromotionBody()
     context = call.read_context
     state, volume = context.state, call.require_row(context.state.volumes, "volume_name", "volume")
-    _authorise_companions(call, volume)
+    authorise_companions(call, volume)
     group = find_promotable(state, volume.name, body.node)
     if isinstance(group, Refusal):
         raise translate_refusal(group)

@@ -22,6 +22,7 @@ from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
+from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
 from api.views.volume import VolumeItem, users_by_volume, volume_item
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
@@ -43,7 +44,7 @@ from runtime.volumes.gateway import (
     FetchRequest,
     RestoreStoredRequest,
 )
-from runtime.volumes.results import ArrivedData, Compression, VolumeContents, VolumeUnreachable
+from runtime.volumes.results import ArrivedData, Compression, VolumeContents, VolumeError, VolumeUnreachable
 
 log = structlog.get_logger()
 
@@ -112,8 +113,8 @@ def _home(volume: Volume) -> str:
     return volume.node_id
 
 
-def _refuse_users(call: Call, volume: Volume, node_id: str | None) -> None:
-    """Raises Conflict if the volume cannot get other data on `node_id` now."""
+def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
+    """Raises Conflict if the volume cannot get other data on `node_id` now. `other_way` ends the advice."""
     name, users = volume.name, list_blocking_users(call.state, volume, node_id)
     if users and all(task.ended for task in users):
         argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
@@ -128,7 +129,7 @@ def _refuse_users(call: Call, volume: Volume, node_id: str | None) -> None:
         )
     if users:
         containers = ", ".join([task.id for task in users if not task.ended][:5])
-        raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first")
+        raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first{other_way}")
 
 
 @asynccontextmanager
@@ -328,7 +329,11 @@ async def roll_back(call: Call) -> Response:
 
 
 async def move(call: Call) -> Response:
-    """Move a volume that no container mounts to another node."""
+    """Move a volume to another node. The answer comes when it is there.
+
+    A volume in the storage pool moves while its apps run, with the volumes that are mounted together with it, and its
+    move outlasts the request. No container may mount another volume.
+    """
     volume, body = _find(call), await call.decode_body(MoveBody)
     source = _home(volume)
     node = call.state.nodes.get(body.node)
@@ -336,11 +341,24 @@ async def move(call: Call) -> Response:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
     if node.id == source:
         raise Conflict(f"volume {volume.name!r} is on node {source} already")
-    _refuse_users(call, volume, node.id)
+    if needs_handover(call.state, volume, node.id):
+        return await _move_in_use(call, volume, node.id)
+    _refuse_users(call, volume, node.id, other_way=suggest_pool(call.state, volume))
     async with _arriving(call, node.id, volume.name):
         done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
     return _done(call, volume.name, node.id, done, f"Volume moved from {source}")
+
+
+async def _move_in_use(call: Call, volume: Volume, node_id: str) -> Response:
+    others = await hand_over(call, volume, node_id)
+    message = f"Volume moved from {volume.node_id}" + (f", with {', '.join(map(short, others))}" if others else "")
+    try:
+        contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
+    except VolumeError as error:
+        # The move is done all the same.
+        contents, message = VolumeContents(0, 0), f"{message}. Its size is unknown: {error}"
+    return _done(call, volume.name, node_id, contents, message)
 
 
 def _done(

@@ -17,6 +17,7 @@ from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
 from consensus.queries.devices import map_device_holders
 from consensus.queries.drain import measure_drain_progress
+from consensus.queries.volume_moves import list_mirrored
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 
@@ -169,9 +170,12 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True):
-    """A container that is still on a node that is drained.
+    """A container that is still on a node that is drained, or a volume with copies that no container there mounts.
 
     Attributes:
+        id: of the container, or the name of the volume.
+        app: empty for a volume.
+        volume: the volume with copies that it is, or whose move it waits for; else empty.
         message: what it waits for.
         blocked: whether it will not move by itself.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
@@ -182,14 +186,21 @@ class DrainRemaining(Struct, frozen=True):
     message: str
     blocked: bool
     pinned: bool = False
+    volume: str = ""
 
 
 class DrainView(Struct, frozen=True):
-    """The progress of a drain: `done` of `total` containers are gone."""
+    """The progress of a drain: `done` of `total` containers are gone.
+
+    Attributes:
+        copies: what becomes of the node's copies of other nodes' volumes. The drain is done although they are there,
+            but `leave` and the deletion of a cloud machine wait for them.
+    """
 
     total: int
     done: int
     remaining: list[DrainRemaining]
+    copies: list[str] = []
 
 
 def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
@@ -197,11 +208,14 @@ def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
     if progress is None:
         return None
     remaining = [
-        DrainRemaining(one.task_id, one.app, one.message, one.blocked, one.pinned)
+        DrainRemaining(one.task_id or one.volume, one.app, one.message, one.blocked, one.pinned, one.volume)
         for one in progress.remaining
-        if reach.holds(find_namespace(state, "tasks", one.task_id))
+        if reach.holds(find_namespace(state, "tasks" if one.task_id else "volumes", one.task_id or one.volume))
     ]
-    return DrainView(progress.total, progress.total - len(progress.remaining), remaining)
+    copies = [
+        hold.message for hold in list_mirrored(state, node.id) if reach.holds(state.volumes[hold.volume].namespace)
+    ]
+    return DrainView(progress.total, progress.total - len(progress.remaining), remaining, copies)
 
 
 def status_of(node: Node) -> str:

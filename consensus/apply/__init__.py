@@ -169,6 +169,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetVolumePolicy: volume_group.set_policy,
     commands.BeginHandover: volume_writer.begin_handover,
     commands.CancelHandover: volume_writer.cancel_handover,
+    commands.DelayHandover: volume_writer.delay_handover,
     commands.PromoteCopy: volume_writer.promote,
     commands.ArrangeGroups: volume_group.arrange,
     commands.BeginFailover: volume_writer.begin_failover,

@@ -23,8 +23,10 @@ from consensus.commands import (
     StartNode,
 )
 from consensus.model.event import EventType
+from consensus.model.namespace import short
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.volume_moves import list_last_copies, list_written
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)
 _HEALTH_WORD = {
@@ -172,6 +174,13 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     at_work = len(draft.state.list_unfinished_tasks(node.id))
     if at_work and not command.force:
         return conflict(f"node {node.id!r} still has {at_work} tasks; drain it first, or use force")
+    if not command.force:
+        for hold in list_written(draft.state, node.id):
+            return conflict(
+                f"node {node.id!r} still writes volume {short(hold.volume)!r}; drain it first, or use force"
+            )
+        for hold in list_last_copies(draft.state, node.id):
+            return conflict(f"node {node.id!r} is still needed: {hold.message}, or use force")
     for task in tasks:
         release(draft, task)
     _change_status(draft, node, NodeStatus.LEFT, "removed")

@@ -16,6 +16,7 @@ from consensus.commands import (
     CancelFailover,
     CancelHandover,
     DelayFailover,
+    DelayHandover,
     FinishFailover,
     FinishHandover,
     PromoteCopy,
@@ -95,6 +96,17 @@ def cancel_handover(draft: Draft, command: CancelHandover) -> AnyOutcome:
     if group is None or group.handover is None or group.handover.since_s != command.since_s:
         return conflict(f"volume {short(command.volume)!r} is not being moved")
     draft.put_volume_group(_give_up(draft, group, command.problem))
+    return Done()
+
+
+def delay_handover(draft: Draft, command: DelayHandover) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    if group.handover is not None:
+        return conflict("a move has begun meanwhile")
+    setback = Setback(to="", reason="drain", problem=command.problem, at_s=draft.time_s)
+    draft.put_volume_group(replace(group, setback=setback if command.problem else None))
     return Done()
 
 

@@ -198,6 +198,7 @@ from consensus.commands.volume_group import (
     CancelFailover,
     CancelHandover,
     DelayFailover,
+    DelayHandover,
     ExtendLease,
     FinishFailover,
     FinishHandover,
@@ -295,6 +296,7 @@ AnyCommand = (
     | BeginFailover
     | CancelFailover
     | DelayFailover
+    | DelayHandover
     | FinishFailover
     | ReportPool
     | ReportMirror

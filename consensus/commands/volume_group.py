@@ -63,6 +63,14 @@ class ArrangeGroups(Command, frozen=True):
     plans: tuple[GroupPlan, ...]
 
 
+class DelayHandover(Command, frozen=True):
+    """Says why the group cannot leave its writer, which drains. With `problem` "", the last reason is void."""
+
+    group: str
+    epoch: int
+    problem: str
+
+
 class BeginFailover(Command, frozen=True):
     group: str
     epoch: int

@@ -27,7 +27,7 @@ LEAST_NODES_TO_FENCE = 3
 """With fewer nodes only one votes, and a fence would stop the writer whenever that node is down."""
 
 Fence = Literal["off", "wanted", "armed"]
-HandoverReason = Literal["move", "drain", "pool"]
+HandoverReason = Literal["move", "drain", "shutdown", "pool"]
 
 
 class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -92,7 +92,7 @@ class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Setback(Struct, frozen=True, kw_only=True):
-    """Why the last handover was given up. `at_s` is Unix time."""
+    """Why the last handover was given up, or with `to` "", why none can begin. `at_s` is Unix time."""
 
     to: str
     reason: HandoverReason

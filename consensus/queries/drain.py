@@ -1,4 +1,4 @@
-"""The progress of a node's drain, and the reasons why tasks are still on the node."""
+"""The progress of a node's drain, and the reasons why tasks and volumes with copies are still on the node."""
 
 from __future__ import annotations
 
@@ -10,19 +10,26 @@ from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.task import Task, TaskState
 from consensus.queries.stranded import describe_stranded
+from consensus.queries.volume_groups import list_task_groups
+from consensus.queries.volume_moves import explain_move, find_carrying_group, list_holds
 from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.state import State
 
 
 class Remaining(Struct, frozen=True):
     """A task that is still on the node, and the reason. `blocked` means that it does not leave without a user's
-    action, and `pinned` that its data on the node is the cause, which no other node can remove."""
+    action, and `pinned` that its data on the node is the cause, which no other node can remove.
+
+    `volume` is the volume with copies whose move it waits for. One that no task on the node mounts has an entry of its
+    own, without task and app.
+    """
 
     task_id: str
     app: str
     message: str
     blocked: bool = False
     pinned: bool = False
+    volume: str = ""
 
 
 class DrainProgress(Struct, frozen=True):
@@ -38,6 +45,12 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
         return None
     tasks = sorted(state.list_unfinished_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
     remaining = [_explain_remaining(state, task) for task in tasks]
+    mounted = {name for task in tasks for group in list_task_groups(state, task) for name in group.keys}
+    remaining += [
+        Remaining("", "", hold.message, hold.blocked, hold.pinned, hold.volume)
+        for hold in list_holds(state, node.id)
+        if hold.volume not in mounted
+    ]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
 
@@ -76,6 +89,14 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
     return once and state.serves(task) and available <= app.spec.least_available
 
 
+def waits_for_handover(state: State, app: App, task: Task) -> bool:
+    """Return whether a drain gives the task no successor yet, because the move of its volumes will stop it.
+
+    A restart or a rollout of the app replaces such a task all the same.
+    """
+    return not app.rollout and task.generation == app.generation and find_carrying_group(state, task) is not None
+
+
 def _stays_for_data(state: State, app: App, task: Task) -> bool:
     """Return whether a drain leaves the task running if its successor finds no node."""
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
@@ -86,6 +107,9 @@ def _stays_for_data(state: State, app: App, task: Task) -> bool:
 def _explain_remaining(state: State, task: Task) -> Remaining:
     if not task.wanted:
         return Remaining(task.id, task.app, "stops")
+    if (group := find_carrying_group(state, task)) is not None:
+        hold = explain_move(state, group)
+        return Remaining(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
     app = state.apps.get(task.app)
     if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):
         return Remaining(task.id, task.app, reason, blocked=True, pinned=True)

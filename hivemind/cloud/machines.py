@@ -34,6 +34,7 @@ from consensus.model.node import Node
 from consensus.outcomes import Refusal
 from consensus.queries import machine_progress
 from consensus.queries.drain import measure_drain_progress
+from consensus.queries.volume_moves import list_mirrored
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -299,12 +300,17 @@ class CloudMachines:
             await self._propose(SetMaintenance(node_id=node.id, enable=True, drain=True))
             return True
         if progress is not None and progress.remaining and node.holds_tasks:
-            first = progress.remaining[0]
-            await self._note(row, f"containers left: {len(progress.remaining)} ({first.app}: {first.message})")
+            first, count = progress.remaining[0], sum(bool(each.task_id) for each in progress.remaining)
+            await self._note(
+                row, f"containers left: {count} ({first.app}: {first.message})" if count else first.message
+            )
             return True
         if not node.holds_tasks:
             _refuse_loss(data_on(state, node.id))
             return False
+        for hold in list_mirrored(state, node.id):
+            await self._note(row, hold.message)
+            return True
         # It hands its images over while it leaves. Those that no node took keep the machine afterwards.
         _refuse_loss(volumes_on(state, node.id))
         if not await self._leave(node.id):

@@ -7,6 +7,7 @@ joining.py      the new node's side of joining; admitting.py: the member's side
 seeds.py        checks at a later start that the settings name the node's own cluster
 first_steps.py  what remains to be done once Raft runs; kept on disk, so that a crash in between is harmless
 presence.py     announces the daemon's start and its restarts
+shutdown.py     hands volumes over to their copies before the machine shuts down
 leaving.py      drains this node and takes it out, at its user's request
 removal.py      notices that others have removed this node
 errors.py       the error that ends a daemon; listening.py: raises it for ports that cannot be bound

@@ -1,6 +1,7 @@
 """``hivemind leave``: drains this node, gives up its vote, and removes it from the cluster.
 
-Named volumes stay on the machine, because they have the user's data. So do images that no other node took.
+Volumes with copies move to other nodes first, however long that takes. Other named volumes stay on the machine, because
+they have the user's data. So do images that no other node took.
 """
 
 from __future__ import annotations
@@ -13,10 +14,14 @@ import trio
 from consensus.commands import RemoveNode, SetMaintenance
 from consensus.log.errors import ConsensusError
 from consensus.outcomes import Refusal
+from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 from hivemind.observability import service_manager
+from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.handovers import list_free_hosts
 from membership import Membership
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
@@ -63,30 +68,70 @@ class Leaving:
         return self._asked.is_set()
 
     async def serve(self, peer: str, body: object) -> dict[str, str]:
-        """Returns before the node has left. Raises PeerRefusal for the last node while it has tasks."""
+        """Returns before the node has left.
+
+        Raises:
+            PeerRefusal: this is the last node and has tasks, or a volume that is to have copies cannot leave it.
+        """
         await trio.lowlevel.checkpoint()
         state = self._fsm.state
         if len(state.nodes) == 1 and not all(task.ended for task in state.tasks.values()):
             raise PeerRefusal("conflict", "this is the last node, and no other could run its apps: delete them first")
+        for hold in list_written(state, self._node_id) if self._has_others() else ():
+            if hold.pinned:
+                raise PeerRefusal("conflict", hold.message)
         self._asked.set()
         return {"message": f"node {self._node_id} drains and leaves"}
 
     async def run(self) -> None:
         """Waits for the request; returns when the node has left the cluster."""
         await self._asked.wait()
+        while not await self._drain():
+            log.warning("leaving_given_up", reason="the node was activated")
+            service_manager.started(f"node {self._node_id} runs")
+            self._asked = trio.Event()
+            await self._asked.wait()
+        await self._until_agreed(RemoveNode(node_id=self._node_id, force=True))
+        await self._until_voteless()
+        await self._membership.leave(timeout_s=GOODBYE_TIMEOUT_S)
+        log.info("left", node=self._node_id)
+
+    async def _drain(self) -> bool:
+        """Give away all that others can take. Returns False if a user activates the node while it waits for volumes."""
         log.info("leaving", node=self._node_id)
         service_manager.leaving()
         await self._until_agreed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
+        if not await self._until_volumes_moved():
+            return False
         with trio.move_on_after(DRAIN_TIMEOUT_S) as scope:
             await self._until_empty()
         if scope.cancelled_caught:
             log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])
         await self._hand_over()
         await self._until_another_leads()
-        await self._until_agreed(RemoveNode(node_id=self._node_id, force=True))
-        await self._until_voteless()
-        await self._membership.leave(timeout_s=GOODBYE_TIMEOUT_S)
-        log.info("left", node=self._node_id)
+        # Meanwhile a writer may have been lost, whose copy is here.
+        return await self._until_volumes_moved()
+
+    async def _until_volumes_moved(self) -> bool:
+        """Return True when no volume with copies needs this node, or False when it no longer drains."""
+        logged: list[str] = []
+        while holds := self._list_holds():
+            if not self._fsm.state.nodes[self._node_id].draining:
+                return False
+            if (reasons := [hold.message for hold in holds]) != logged:
+                log.info("leaving_waits_for_volumes", reasons=reasons)
+                logged = reasons
+            await self._fsm.watch.wait_past(self._fsm.watch.index)
+        return True
+
+    def _list_holds(self) -> list[Hold]:
+        """A copy that no other node can replace does not hold this one: its writer has the data."""
+        state = self._fsm.state
+        if self._node_id not in state.nodes or not self._has_others():
+            return []
+        mirrored = list_mirrored(state, self._node_id)
+        replaced = (hold for hold in mirrored if not hold.blocked or _has_free_host(state, hold.volume))
+        return [*list_holds(state, self._node_id), *replaced]
 
     async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> None:
         # The leader refuses the proposals of a removed node, such as the repetition of one whose answer came late.
@@ -137,6 +182,12 @@ class Leaving:
                 seen = await self._raft.wait_leadership(seen)
             if scope.cancelled_caught:
                 log.warning("leaving_waits_for_voteless", voters=seen.voters, leader=seen.leader_id)
+
+
+def _has_free_host(state: State, volume: str) -> bool:
+    """Return whether the leader is going to choose a node for a further copy, which it may not have done yet."""
+    group = state.volume_groups[state.group_by_volume[volume]]
+    return any(list_free_hosts(state, group, Layout(state).make_hosts(group.volumes)))
 
 
 async def until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:

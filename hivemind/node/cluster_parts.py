@@ -18,8 +18,10 @@ from hivemind.lifecycle.admitting import Admissions
 from hivemind.lifecycle.leaving import Leaving
 from hivemind.lifecycle.presence import Presence
 from hivemind.lifecycle.removal import Removal
+from hivemind.lifecycle.shutdown import Shutdown
 from hivemind.node.core import NodeCore
 from hivemind.node.failure_reporter import FailureReporter
+from hivemind.observability import service_manager
 from membership import Membership, MemberState
 from runtime.supervision.failures import Failures
 from runtime.supervision.supervisor import Part
@@ -54,6 +56,13 @@ class ClusterParts:
         self.removal = Removal(fsm, self.view, self.leaving, channel.removal_notices)
         self.presence = Presence(
             node_id, core.boot_id, core.facts, proposer=core.proposer, raft=core.raft, rng=core.rng
+        )
+        self.shutdown = Shutdown(
+            node_id,
+            fsm,
+            core.proposer,
+            has_leader=lambda: core.raft.leader_id is not None,
+            is_machine_stopping=service_manager.is_machine_stopping,
         )
         self.ping = Ping(channel)
         self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)

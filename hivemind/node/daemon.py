@@ -174,6 +174,8 @@ class Daemon:
 
     async def _stop(self, parts: Parts, *, left: bool) -> None:
         """Accepts no more requests and finishes those in flight; a node that has left also removes its containers."""
+        if not left:
+            await parts.cluster.shutdown.hand_over()
         service_manager.stopping()
         parts.api.shutdown.set()
         if left:

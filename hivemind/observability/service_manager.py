@@ -1,4 +1,4 @@
-"""Tells systemd how far the daemon is (sd_notify(3)). Does nothing where no service manager listens.
+"""Tells systemd how far the daemon is (sd_notify(3)), and asks it about the machine. Does nothing without systemd.
 
 A daemon that waits for other machines counts as started: `systemctl start` on one machine must not wait for another.
 """
@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
 
 import structlog
+import trio
 
 log = structlog.get_logger()
 
 LEAVING = "leaving the cluster"
+_ASK_TIMEOUT_S = 5.0
 
 
 def is_service() -> bool:
@@ -32,6 +35,27 @@ def leaving() -> None:
 
 def stopping() -> None:
     _notify("STOPPING=1\nSTATUS=stopping")
+
+
+def delay_stop(status: str, seconds: float) -> None:
+    """The daemon stops, and may take `seconds` from now, whatever the unit's `TimeoutStopSec` is."""
+    _notify(f"STOPPING=1\nSTATUS={_one_line(status)}\nEXTEND_TIMEOUT_USEC={round(seconds * 1e6)}")
+
+
+async def is_machine_stopping() -> bool:
+    """Ask systemd whether the machine reboots or powers off. False without systemd, and if it does not answer."""
+    if not is_service():
+        return False
+    try:
+        with trio.fail_after(_ASK_TIMEOUT_S):
+            # Its exit status is 0 only in the state `running`.
+            done = await trio.run_process(
+                ["systemctl", "is-system-running"], capture_stdout=True, stderr=subprocess.DEVNULL, check=False
+            )
+    except (OSError, trio.TooSlowError) as error:
+        log.warning("service_manager_not_asked", reason=str(error) or "no answer")
+        return False
+    return done.stdout.strip() == b"stopping"
 
 
 def _notify(message: str) -> None:

@@ -18,7 +18,7 @@ from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.task import Task
-from consensus.queries.drain import is_held
+from consensus.queries.drain import is_held, waits_for_handover
 from consensus.queries.endings import list_awaited
 from consensus.queries.writers import awaits_end_of
 from consensus.store.state import State
@@ -89,7 +89,11 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     available = sum(any(map(state.serves, tasks)) for tasks in replica_set.slots.values())
     # A drain may stop replicas whose successors find no node, as far as `min_available` allows.
     turnover = _look(state, app, replica_set, limits, spare=available - app.spec.least_available)
-    turnover.candidates = [task for task in turnover.candidates if not is_held(state, app, task, available)]
+    turnover.candidates = [
+        task
+        for task in turnover.candidates
+        if not (is_held(state, app, task, available) or waits_for_handover(state, app, task))
+    ]
     # Where the successor can only start after the old task, one replica has to be missing for a while.
     to_end = max(0, max(1, limits.unavailable) + available - replica_set.replicas)
     ending = [old for old in turnover.awaited if not any(is_held(state, app, task, available) for task in old)][:to_end]

@@ -180,6 +180,7 @@ def name_of(kind: type[Struct], names: Names) -> str:
 
 FILES: Mapping[str, str] = {
     "volume_copies": "volumes",
+    "volume_moves": "volumes",
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "cluster_keys": "cluster",
@@ -201,6 +202,7 @@ FILES: Mapping[str, str] = {
 GROUPS: Mapping[str, str] = {
     "priority_classes": "apps",
     "volume_copies": "volumes",
+    "volume_moves": "volumes",
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "backup_schedules": "backups",

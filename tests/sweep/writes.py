@@ -359,6 +359,7 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         "DELETE /kept-copies/{copy_id}": lambda name: Write(None, [name], status=404),
         f"POST {one}/rollback": of_volume(rollback),
         f"POST {one}/move": of_volume(lambda name: Write({"node": "node-1"}, [name], status=409)),
+        f"DELETE {one}/move": of_volume(lambda name: Write(None, [name], status=409)),
         **_noun(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),
     }
 

@@ -1,8 +1,10 @@
-"""Waits until a node is drained, and shows the containers that block the drain."""
+"""Waits until a node is drained, and shows the moves of volumes and what blocks the drain."""
 
 from __future__ import annotations
 
 import sys
+from collections import Counter
+from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -15,7 +17,7 @@ from hivemind.client import Client
 
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:
-    """Return when no container is left.
+    """Return when no container is left, and the node writes no volume with copies.
 
     Exits 1 after `timeout_s`, if the drain is cancelled, or as soon as all others stay because of their volumes.
     """
@@ -24,7 +26,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None
 
         def show(drain: dict[str, Any]) -> None:
             progress.update(drain["done"], drain["total"])
-            for line in _list_blocked(drain):
+            for line in _list_news(drain):
                 if line not in reported:
                     reported.add(line)
                     progress.say(line)
@@ -34,16 +36,25 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None
         click.echo(f"hivemind: the drain of {node_id} was cancelled", err=True)
         sys.exit(Exit.GENERAL)
     if last["remaining"]:
-        count = len(last["remaining"])
-        click.echo(f"hivemind: {count} container{' is' if count == 1 else 's are'} left on {node_id}", err=True)
+        click.echo(f"hivemind: {_count_remaining(last['remaining'])} left on {node_id}", err=True)
         for container in last["remaining"]:
             click.echo(f"  {container['id']}: {container['message']}", err=True)
         sys.exit(Exit.GENERAL)
 
 
-def _list_blocked(drain: dict[str, Any]) -> list[str]:
-    blocked = (container for container in drain["remaining"] if container["blocked"])
-    return [f"blocked: {container['id']}: {container['message']}" for container in blocked]
+def _count_remaining(remaining: list[dict[str, Any]]) -> str:
+    """Return a text such as ``2 containers and 1 volume are``."""
+    counts = Counter("volume" if each.get("volume") == each["id"] else "container" for each in remaining)
+    nouns = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for noun, count in sorted(counts.items()))
+    return f"{nouns} {'is' if len(remaining) == 1 else 'are'}"
+
+
+def _list_news(drain: dict[str, Any]) -> Iterator[str]:
+    for each in drain["remaining"]:
+        if each["blocked"]:
+            yield f"blocked: {each['id']}: {each['message']}"
+        elif each.get("volume"):
+            yield each["message"]
 
 
 async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> dict[str, Any] | None:

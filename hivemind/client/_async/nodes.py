@@ -25,7 +25,7 @@ class AsyncNodeMethods(AsyncOperations):
         return typed(await self.get(f"/nodes/{path_part(node_id)}"), models.NodeDetail)
 
     async def remove_node(self, node_id: str, *, force: bool = False) -> models.Done:
-        """Remove a node from the cluster. With `force`, it may still have containers."""
+        """Remove a node from the cluster. With `force`, it may still have containers, or write volumes with copies."""
         return typed(await self.delete(f"/nodes/{path_part(node_id)}", force=force), models.Done)
 
     async def lock_out_node(self, node_id: str, *, force: bool | None = None) -> models.Done:
@@ -60,7 +60,7 @@ class AsyncNodeMethods(AsyncOperations):
         return typed(await self.patch(f"/nodes/{path_part(node_id)}/labels", body), models.Done)
 
     async def leave(self, node_id: str) -> models.Done:
-        """Make a node leave the cluster. Its containers move to other nodes, and its daemon stops."""
+        """Make a node leave the cluster. Its containers and volumes with copies move, and its daemon stops."""
         return typed(await self.post(f"/nodes/{path_part(node_id)}/leave"), models.Done)
 
     async def overlay(self) -> models.Overlay:

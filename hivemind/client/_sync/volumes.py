@@ -100,8 +100,16 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.post(f"/volumes/{path_part(name)}/rollback", {"snapshot": snapshot}), models.VolumeData)
 
     def move_volume(self, name: str, node: str) -> models.VolumeData:
-        """Move a volume that no container mounts to another node."""
+        """Move a volume to another node. The answer comes when it is there.
+
+        A volume in the storage pool moves while its apps run, with the volumes that are mounted together with it,
+        and its move outlasts the request. No container may mount another volume.
+        """
         return typed(self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
+
+    def cancel_volume_move(self, name: str) -> models.Done:
+        """Cancel the move of a volume in the storage pool. It stays on its node, where stopped apps start again."""
+        return typed(self.delete(f"/volumes/{path_part(name)}/move"), models.Done)
 
     def kept_copies(self, **query: Scalar) -> Page[models.KeptCopy]:
         """List the kept copies of volumes, oldest first."""

@@ -306,9 +306,12 @@ class Node(_NodeFacts, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True, kw_only=True):
-    """A container that is still on a node that is drained.
+    """A container that is still on a node that is drained, or a volume with copies that no container there mounts.
 
     Attributes:
+        id: of the container, or the name of the volume.
+        app: empty for a volume.
+        volume: the volume with copies that it is, or whose move it waits for; else empty.
         message: what it waits for.
         blocked: whether it will not move by itself.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
@@ -319,14 +322,21 @@ class DrainRemaining(Struct, frozen=True, kw_only=True):
     message: str
     blocked: bool = False
     pinned: bool = False
+    volume: str = ""
 
 
 class Drain(Struct, frozen=True, kw_only=True):
-    """The progress of a drain: `done` of `total` containers are gone."""
+    """The progress of a drain: `done` of `total` containers are gone.
+
+    Attributes:
+        copies: what becomes of the node's copies of other nodes' volumes. The drain is done although they are there,
+            but `leave` and the deletion of a cloud machine wait for them.
+    """
 
     total: int
     done: int
     remaining: list[DrainRemaining] = []
+    copies: list[str] = field(default_factory=list)
 
 
 class HostPort(Struct, frozen=True, kw_only=True):

@@ -4,43 +4,52 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
+from msgspec.structs import replace
+
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.commands import PlaceTasks, RemoveNode, SetMaintenance
 from consensus.log.entry import CommandId
 from consensus.model.node import Node, NodeStatus
+from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.drain import count_available, is_held
 from consensus.queries.update_snapshots import is_in_use
+from consensus.queries.volume_groups import merge_policies
+from consensus.queries.volume_moves import follows_drain, list_last_copies
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
+from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_free_hosts, list_targets
 from runtime.registry.collection import sole_copies
 
 MOST_CPU = 0.8
 """The share of the remaining nodes' CPU that all containers may use now. Those that request nothing fit anywhere."""
 
 
-def data_on(state: State, node_id: str, leaving: Collection[str] = ()) -> str:
+def data_on(state: State, node_id: str, leaving: Collection[str] = (), moving: Collection[str] = ()) -> str:
     """What would be lost with the disk of a node, also of one that has left, in words; "" if nothing would.
 
-    `leaving`: the ids of the nodes that go before it.
+    `leaving`: the ids of the nodes that go before it. `moving`: the volumes that its drain takes elsewhere.
     """
-    if volumes := volumes_on(state, node_id):
+    if volumes := volumes_on(state, node_id, moving):
         return volumes
     return next((f"it has the only copy of image {row.name}" for row, _ in sole_copies(state, node_id, leaving)), "")
 
 
-def volumes_on(state: State, node_id: str) -> str:
+def volumes_on(state: State, node_id: str, moving: Collection[str] = ()) -> str:
     """The part of `data_on` that a node cannot hand over to others when it leaves."""
     bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
     # The volume of a global app has data on each node.
     copies = (copy for copy in state.live_copies.values() if copy.node_id == node_id and copy.status == "present")
     automatic = {name for name in bound if state.volumes[name].is_automatic_snapshot and not is_in_use(state, name)}
-    volumes = sorted((bound | {copy.volume for copy in copies}) - automatic)
+    volumes = sorted((bound | {copy.volume for copy in copies}).difference(automatic, moving))
     if volumes:
         return f"it has the data of volume {', '.join(volumes[:3])}"
+    for hold in list_last_copies(state, node_id):
+        return f"it has a copy of volume {hold.volume}, whose writer is lost"
     kept = sorted(key for key, copy in state.kept_copies.items() if copy.node_id == node_id)
     return f"it has kept copy {', '.join(kept[:3])}" if kept else ""
 
@@ -52,7 +61,29 @@ def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
     """
     if node.maintenance and not node.draining:
         return "its node is in maintenance"
-    return data_on(state, node.id, leaving)
+    groups = _list_groups(state, node.id)
+    moving = [
+        name for group in groups if group.writer == node.id and follows_drain(state, group) for name in group.keys
+    ]
+    if data := data_on(state, node.id, leaving, moving):
+        return data
+    return next(filter(None, (_explain_need(state, group, leaving) for group in groups)), "")
+
+
+def _list_groups(state: State, node_id: str) -> list[VolumeGroup]:
+    """The groups of volumes that the node writes, or of which it has a mirror."""
+    return [group for _, group in sorted(state.volume_groups.items()) if node_id in (group.writer, *group.mirror_ids)]
+
+
+def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
+    """Why the group cannot do without one of its nodes; "" if its copies are complete, and one can be replaced."""
+    name, members = group.volumes[0], (group.writer, *group.mirror_ids)
+    is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
+    if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
+        return f"the copies of volume {name} are incomplete, or are being moved"
+    if all(node.id in leaving for node in list_free_hosts(state, group, Layout(state).make_hosts(group.volumes))):
+        return f"no other node can take its copy of volume {name}"
+    return ""
 
 
 def is_working(state: State, node_id: str) -> bool:
@@ -95,7 +126,7 @@ class Remainder:
         draft = Draft(
             self._state, index=0, time_s=self._now_s, command_id=CommandId("node pools", len(self.leaving) + 1)
         )
-        if _is_held(draft, node_id):
+        if _is_held(draft, node_id) or not _move_groups(draft, node_id):
             return False
         waiting = frozenset(self._state.unplaced_task_ids)
         apply_command(draft, RemoveNode(node_id=node_id, force=True))
@@ -126,6 +157,27 @@ def _is_held(draft: Draft, node_id: str) -> bool:
         ):
             return True
     return False
+
+
+def _move_groups(draft: Draft, node_id: str) -> bool:
+    """Give the node's part in each group to other nodes, as its drain would. Returns whether all find one."""
+    for group in _list_groups(draft.state, node_id):
+        state = draft.state
+        hosts, writer = Layout(state).make_hosts(group.volumes), group.writer
+        if writer == node_id:
+            targets = list_targets(state, group, hosts)
+            if not targets or explain_unavailable(state, group):
+                return False
+            writer = targets[0]
+            for name in group.volumes:
+                draft.put(replace(state.volumes[name], node_id=writer))
+        free = (node.id for node in list_free_hosts(state, group, hosts))
+        wanted = merge_policies(state, group.volumes).copies - 1
+        mirrors = [each for each in (*group.mirror_ids, *free) if each not in (node_id, writer)][:wanted]
+        if len(mirrors) < wanted:
+            return False
+        draft.put_volume_group(replace(group, writer=writer, mirrors=tuple(map(Mirror, mirrors))))
+    return True
 
 
 def _sorted(state: State) -> Iterable[Node]:

@@ -3,24 +3,43 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
+from itertools import chain, islice
 
-from consensus.commands import BeginHandover, CancelHandover
-from consensus.model.node import NodeStatus
+from consensus.commands import BeginHandover, CancelHandover, DelayHandover
+from consensus.model.namespace import short
+from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import VolumeGroup
+from consensus.queries.drain import count_available
 from consensus.queries.volume_copies import is_away
-from consensus.queries.volume_groups import can_have_pool, find_policy, is_in_pool, merge_policies
+from consensus.queries.volume_groups import (
+    can_have_pool,
+    find_policy,
+    is_in_pool,
+    list_group_tasks,
+    list_task_groups,
+    merge_policies,
+)
+from consensus.queries.volume_moves import follows_drain
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.hosts import Hosts
 
 RETRY_S = 60.0
 """The pause before a move that was given up is tried again. Each attempt may stop the apps for a moment."""
+_LOOK_S = 2.0
 
 
-def plan_begin(state: State, group: VolumeGroup, hosts: Hosts, wall_s: float) -> tuple[BeginHandover | None, float]:
-    """Return the handover that the group needs now, and when it may need one later, in Unix seconds."""
-    writer, first = state.nodes[group.writer], group.volumes[0]
+def plan_begin(
+    state: State, group: VolumeGroup, hosts: Hosts, wall_s: float
+) -> tuple[BeginHandover | DelayHandover | None, float]:
+    """Return the handover that the group needs now, or why a drain gets none, and the Unix time to look again."""
+    writer, first, setback = state.nodes[group.writer], group.volumes[0], group.setback
     if group.handover is not None or writer.status is not NodeStatus.READY:
         return None, math.inf
+    is_leaving = writer.draining or writer.evacuated
+    if setback is not None and setback.reason == "drain" and not is_leaving:
+        # It must neither delay the next drain, nor be shown as its obstacle.
+        return DelayHandover(group.id, group.epoch, ""), math.inf
     has_copies = merge_policies(state, group.volumes).copies > 1
     outside = [name for name in group.volumes if not is_in_pool(state, name)]
     if outside:
@@ -28,18 +47,77 @@ def plan_begin(state: State, group: VolumeGroup, hosts: Hosts, wall_s: float) ->
         is_due = writer.schedulable and can_have_pool(state, writer.id)
         is_due &= has_copies or any(find_policy(state, name).needs_pool for name in outside)
         options = [BeginHandover(first, writer.id, "pool")] if is_due else []
-    elif has_copies and (writer.draining or writer.evacuated):
-        mirrors = sorted(group.mirrors, key=lambda mirror: (not mirror.current, mirror.node_id))
-        nodes = (state.nodes[mirror.node_id] for mirror in mirrors if can_have_pool(state, mirror.node_id))
-        fitting = (node for node in nodes if node.schedulable and not hosts.explain_unfit(node))
-        options = [BeginHandover(first, node.id, "drain") for node in fitting]
+    elif has_copies and is_leaving:
+        targets = list_targets(state, group, hosts)
+        if problem := explain_unavailable(state, group) if targets else _explain_no_target(state, group, hosts):
+            is_known = setback is not None and (setback.to, setback.problem) == ("", problem)
+            # The health of replicas and the room on nodes change without a new plan.
+            return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _LOOK_S
+        options = [BeginHandover(first, node_id, "drain") for node_id in targets]
     else:
         options = []
-    setback = group.setback
     if options and setback is not None and wall_s < setback.at_s + RETRY_S:
         other = next((each for each in options if (each.to, each.reason) != (setback.to, setback.reason)), None)
         return other, setback.at_s + RETRY_S
     return next(iter(options), None), math.inf
+
+
+def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
+    """Return the nodes that could become the writer now: mirrors, the current ones first, or else any other node."""
+    mirrors = sorted(group.mirrors, key=lambda mirror: (not mirror.current, mirror.node_id))
+    nodes = (state.nodes[mirror.node_id] for mirror in mirrors if can_have_pool(state, mirror.node_id))
+    fitting = [node.id for node in nodes if node.schedulable and not hosts.explain_unfit(node)]
+    if fitting:
+        return fitting
+    # One is enough, since each attempt makes a whole copy.
+    others = (node.id for node in list_free_hosts(state, group, hosts) if not hosts.explain_unfit(node))
+    return list(islice(others, 1))
+
+
+def list_free_hosts(state: State, group: VolumeGroup, hosts: Hosts) -> Iterator[Node]:
+    """Yield the nodes that could get a further copy of the group now."""
+    taken = (group.writer, *group.mirror_ids)
+    for _, node in sorted(state.nodes.items()):
+        if node.id not in taken and node.schedulable and hosts.may_hold(node):
+            yield node
+
+
+def _explain_no_target(state: State, group: VolumeGroup, hosts: Hosts) -> str:
+    mirrors = (state.nodes[each] for each in group.mirror_ids)
+    nodes = (node for node in chain(mirrors, list_free_hosts(state, group, hosts)) if node.schedulable)
+    reasons = filter(None, map(hosts.explain_unfit, nodes))
+    return next(reasons, "no other node takes containers, can have a storage pool and may run its apps")
+
+
+def explain_unavailable(state: State, group: VolumeGroup) -> str:
+    """Say which app's `min_available` does not let the group's replicas stop now; "" if none."""
+    serving = [task for task in list_group_tasks(state, group) if task.wanted and state.serves(task)]
+    for name in sorted({task.app for task in serving}):
+        app = state.apps.get(name)
+        if app is None or app.spec.min_available is None:
+            continue
+        stopping = {
+            task.slot
+            for task in state.list_app_tasks(name)
+            if task.wanted
+            and state.serves(task)
+            and any(_stops_no_later(state, other, group) for other in list_task_groups(state, task))
+        }
+        if count_available(state, app) - len(stopping) < app.spec.least_available:
+            return (
+                f"the move would leave app {short(name)} with fewer replicas than its min_available"
+                f" ({app.spec.min_available}); `hivemind volume move` moves it all the same"
+            )
+    return ""
+
+
+def _stops_no_later(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
+    """One plan may begin several handovers, so groups that wait for a drain go in the order of their ids."""
+    if other.id == group.id or other.handover is not None:
+        return True
+    writer = state.nodes.get(other.writer)
+    is_leaving = writer is not None and (writer.draining or writer.evacuated)
+    return other.id < group.id and is_leaving and follows_drain(state, other)
 
 
 def plan_cancel(state: State, group: VolumeGroup, hosts: Hosts, *, is_whole: bool) -> CancelHandover | None:

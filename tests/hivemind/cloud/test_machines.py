@@ -13,13 +13,15 @@ from msgspec.structs import replace
 
 from api.interfaces.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus import commands as c
+from consensus.commands.volume_group import GroupPlan
 from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import LiveCopy
+from consensus.model.volume_copy import CopyName, LiveCopy
+from consensus.model.volume_group import PoolReport, VolumePolicy
 from consensus.queries import machine_progress
 from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_order
 from consensus.replica.proposer import Committed
@@ -385,3 +387,30 @@ async def test_a_machine_with_the_volume_of_a_global_app_stays(autojump_clock: t
     copy = LiveCopy(id="spool@n9", volume="spool", node_id="n9", engine_name="spool-9", status="present")
     state = replace(world.feed.state, live_copies=world.feed.state.live_copies.set(copy.id, copy))
     assert data_on(state, "n9") == "it has the data of volume spool"
+
+
+async def test_a_machine_with_a_copy_stays_until_another_node_has_one(autojump_clock: trio.testing.MockClock) -> None:
+    world = World()
+    await _joined(world)
+    feed = world.feed
+    feed.accepted(*(c.ReportPool(PoolReport(node_id=each, kind="file")) for each in feed.state.nodes))
+    volume = Volume(name="db", created_at_s=0.0, node_id="n1")
+    feed.accepted(c.CreateVolume(volume, policy=VolumePolicy(volume="db", copies=2)))
+    feed.accepted(c.ReportCopies("n1", present=(CopyName("db", feed.state.live_copies["db@n1"].engine_name),)))
+
+    def arrange(*mirrors: str) -> None:
+        replaced = {group.id: group.epoch for group in feed.state.volume_groups.values()}
+        feed.accepted(c.ArrangeGroups("n1", replaced, (GroupPlan(("db",), mirrors),)))
+
+    feed.accepted(c.DeleteCloudMachine(name="m1"))
+    for mirrors, reason in (
+        (("n9",), "no other node can take"),
+        (("n2", "n9"), "until the one on node n2 is complete"),
+    ):
+        arrange(*mirrors)
+        await world.lead(600)
+        assert not world.deleted
+        assert reason in world.fsm().message
+    arrange("n2")
+    await world.lead(60)
+    assert list(world.deleted) == ["i-0"]

@@ -54,7 +54,8 @@ def leave(session: Session, yes: bool) -> None:
     """Drain this machine's node, remove it from the cluster, and stop its daemon.
 
     With --server or HIVEMIND_SERVER, or on a machine that never had a node, the node at the server leaves. The data of
-    named volumes stays on the machine: move it first with `hivemind volume move`.
+    volumes without copies stays on the machine: move it first with `hivemind volume move`. The node leaves only when
+    its volumes with copies have moved. `hivemind node info` shows their progress, and `node activate` ends the wait.
     """
     # Another node that answers in place of this machine's must not be the one that leaves.
     session = replace(session, fails_over=False)

@@ -84,8 +84,8 @@ def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: boo
 def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
     """Move all containers to other nodes, and stop scheduling new ones on these nodes.
 
-    If possible, replacements start before the old containers stop. Containers with a local volume stay until you move
-    it; --wait exits 1 when only such containers are left.
+    If possible, replacements start before the old containers stop. Volumes with copies move, and take their containers
+    along. Containers with another local volume stay until you move it; --wait exits 1 when only these are left.
     """
     _put_into_maintenance(session, node_id, drain=True, wait=wait, timeout=timeout)
 
@@ -193,7 +193,7 @@ def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None
 )
 @pass_session
 def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool) -> None:
-    """Remove nodes from the cluster. Without --force, they must have no containers.
+    """Remove nodes from the cluster. Without --force, they must have no containers, and write no volume with copies.
 
     A removed machine still knows the join token and the cluster's keys. If it was stolen or broken into, add
     --rotate-keys, which also works for a node that is removed already.

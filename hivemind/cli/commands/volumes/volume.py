@@ -14,6 +14,7 @@ import click
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
 from hivemind.cli.commands.volumes.copies import add_policy_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
+from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_options, announce_restore, copy_data
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
@@ -53,6 +54,7 @@ def volume() -> None:
 
 volume.add_command(backup_schedule)
 volume.add_command(kept)
+volume.add_command(move)
 volume.add_command(promote)
 volume.add_command(update)
 
@@ -289,15 +291,3 @@ def rollback(session: Session, name: str, snapshot_name: str) -> None:
         return await change_own(client, path, lambda: copy_data(client, f"{path}/rollback", body))
 
     show(session.output, session.ask(work))
-
-
-@volume.command()
-@click.argument("name")
-@click.argument("node")
-@pass_session
-def move(session: Session, name: str, node: str) -> None:
-    """Move a volume to NODE. Its apps must be stopped, and no job may run on it."""
-    show(
-        session.output,
-        session.ask(lambda client: copy_data(client, f"/volumes/{path_part(name)}/move", {"node": node})),
-    )

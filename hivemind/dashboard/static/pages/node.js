@@ -74,6 +74,9 @@ export function Node({ id }) {
   <//>`;
 }
 
+/** The page of an app or a volume. @param {string} section @param {string} key its name, with or without its namespace */
+const linkTo = (section, key) => to(section, key.slice(key.indexOf("/") + 1), "", key.includes("/") ? key.split("/")[0] : "default");
+
 /** @param {{drain: any}} props */
 const Drain = ({ drain }) =>
   html`<${Panel} title="Drain" kind="rollout">
@@ -81,9 +84,10 @@ const Drain = ({ drain }) =>
     <p>${drain.remaining.length ? `${drain.done} of ${drain.total} containers drained.` : "The node is drained. You can switch the machine off."}</p>
     <ul class="rows">
       ${drain.remaining.map(
-        (/** @type {any} */ one) => html`<li key=${one.id}><a href=${to("apps", one.app.split("/").at(-1), "", one.app.includes("/") ? one.app.split("/")[0] : "default")}>${one.id}</a>
+        (/** @type {any} */ one) => html`<li key=${one.id}><a href=${one.app ? linkTo("apps", one.app) : linkTo("volumes", one.volume)}>${one.id}</a>
           <${Status} of=${one.blocked ? "blocked" : "moving"} tone=${one.blocked ? "bad" : "busy"} /><span class="grow faint">${one.message}</span></li>`,
       )}
+      ${drain.copies.map((/** @type {string} */ message) => html`<li key=${message}><span class="grow faint">${message}</span></li>`)}
     </ul>
   <//>`;
 
@@ -101,7 +105,7 @@ function Actions({ node }) {
       command=${["node", "maintenance", id]} run=${set({ enable: true })} />`}
     ${!node.draining &&
     html`<${Action} needs=${needs} label="Drain" title=${`Drain ${id}`} command=${["node", "drain", id]} run=${set({ enable: true, drain: true })}
-      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Apps with a volume on this node stay until you stop them or move the volume." />`}
+      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Volumes with copies move with their apps. Apps with another volume on this node stay until you stop them or move the volume." />`}
     <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id, ...(lockOut ? ["--force", "--rotate-keys"] : [])]}
       about="Drain it first, so that nothing is interrupted. Its machine keeps the join token, the cluster's keys and all secrets."
       opened=${() => setLockOut(false)} run=${() => goAfter(lockOut ? post(`/nodes/${part(id)}/lock-out`, { force: true }) : del(`/nodes/${part(id)}`), "nodes")}>

@@ -19,7 +19,7 @@ func (c *Client) Node(ctx context.Context, id string) (*types.NodeDetail, error)
 	return one[types.NodeDetail](ctx, c, get, "/nodes/"+part(id), nil)
 }
 
-// RemoveNode removes a node from the cluster. With force, it may still have containers.
+// RemoveNode removes a node from the cluster. With force, it may still have containers, or write volumes with copies.
 func (c *Client) RemoveNode(ctx context.Context, id string, force bool) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/nodes/"+part(id)+"?force="+strconv.FormatBool(force), nil)
 }
@@ -58,7 +58,7 @@ func (c *Client) ChangeNodeLabels(ctx context.Context, id string, change *types.
 	return one[types.Done](ctx, c, patch, "/nodes/"+part(id)+"/labels", change)
 }
 
-// Leave makes a node leave the cluster. Its containers move to other nodes, and its daemon stops.
+// Leave makes a node leave the cluster. Its containers and volumes with copies move, and its daemon stops.
 func (c *Client) Leave(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/nodes/"+part(id)+"/leave", nil)
 }

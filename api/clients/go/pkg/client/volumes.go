@@ -93,12 +93,18 @@ func (c *Client) RollBackVolume(ctx context.Context, name, snapshot string) (*ty
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/rollback", body)
 }
 
-// MoveVolume moves a volume that no container mounts to another node.
+// MoveVolume moves a volume to another node. The answer comes when it is there.
 func (c *Client) MoveVolume(ctx context.Context, name, node string) (*types.VolumeData, error) {
 	body := struct {
 		Node string `json:"node"`
 	}{node}
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/move", body)
+}
+
+// CancelVolumeMove cancels the move of a volume in the storage pool. It stays on its node, where stopped apps start
+// again.
+func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done, error) {
+	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)
 }
 
 // KeptCopies lists the kept copies of volumes, oldest first.

@@ -1,6 +1,6 @@
 // One volume: what uses it, its backups and snapshots, and what can be done with its data.
 
-import { download, get, part, post, sendFile } from "../../core/api.js";
+import { del, download, get, part, post, sendFile } from "../../core/api.js";
 import { bytes, number } from "../../core/format.js";
 import { html, useEffect, useState } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
@@ -109,9 +109,11 @@ function Actions({ volume }) {
         run=${() => goAfter(post(`${path}/clone${query}`, { name: text.trim() }), to("volumes", text.trim(), "", namespace))}>
         <${Field} label="Name of the copy" value=${text} set=${setText} required more=${{ autofocus: true }} />
       <//>
+      ${volume.replication?.move?.reason === "move" &&
+      html`<${Action} needs="DELETE /volumes/{volume_name}/move" namespace=${namespace} label="Cancel move" run=${() => del(`${path}/move${query}`)} done=${`${name} stays on ${volume.node_id}`} />`}
       ${nodes.length > 1 &&
       html`<${Action} needs="POST /volumes/{volume_name}/move" namespace=${namespace} label="Move" title=${`Move ${name}`} command=${["volume", "move", name, text || "NODE", ...where]}
-        about=${used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
+        about=${volume.in_pool ? "Its data is copied while its apps run, with the volumes that they mount, too. The apps stop for the last changes, and start on the other node." : used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
         <${Field} label="Node" type="choice" options=${nodes.map((node) => node.id).filter((id) => id !== volume.node_id)} value=${text} set=${setText} />
       <//>`}`}
     <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} name=${name} command=${["volume", "delete", name, ...(force ? ["--force"] : []), ...where]}

@@ -127,11 +127,17 @@ type Drain struct {
 	Total     int              `json:"total"`
 	Done      int              `json:"done"`
 	Remaining []DrainRemaining `json:"remaining"`
+	// Copies: what becomes of the node's copies of other nodes' volumes. The drain is done although they are there, but
+	// leave and the deletion of a cloud machine wait for them.
+	Copies []string `json:"copies"`
 }
 
-// DrainRemaining is a container that is still on a node that is drained.
+// DrainRemaining is a container that is still on a node that is drained, or a volume with copies that no container
+// there mounts.
 type DrainRemaining struct {
-	ID  string `json:"id"`
+	// ID: of the container, or the name of the volume.
+	ID string `json:"id"`
+	// App: empty for a volume.
 	App string `json:"app"`
 	// Message: what it waits for.
 	Message string `json:"message"`
@@ -139,6 +145,8 @@ type DrainRemaining struct {
 	Blocked bool `json:"blocked"`
 	// Pinned: whether it is blocked by a volume on the node, so that waiting does not help.
 	Pinned bool `json:"pinned"`
+	// Volume: the volume with copies that it is, or whose move it waits for; else empty.
+	Volume string `json:"volume"`
 }
 
 // NodeLabelChange is a change of single labels and taints.

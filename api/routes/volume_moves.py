@@ -1,0 +1,100 @@
+"""Moves of volumes in the storage pool, which the nodes carry out while apps run. `volume_data.move` begins them."""
+
+from __future__ import annotations
+
+import math
+
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import Conflict, Unavailable
+from api.http.responses import Message, Response
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes.volume_copies import authorise_companions
+from consensus.commands import BeginHandover, CancelHandover
+from consensus.model.namespace import in_command, short
+from consensus.model.volume import Volume
+from consensus.queries.volume_copies import list_active_users, records_copies
+from consensus.queries.volume_groups import can_have_pool, find_companions, find_group, is_in_pool, list_with_data
+from consensus.store.state import State
+
+
+def needs_handover(state: State, volume: Volume, to: str) -> bool:
+    """Return whether the volume moves by a handover, and not as an archive, for which its apps must be stopped."""
+    group = find_group(state, volume.name)
+    if group is not None and (group.mirrors or group.handover is not None):
+        return True
+    if not is_in_pool(state, volume.name) or _list_unpooled(state, volume):
+        return False
+    # An archive also reaches a node without a pool, or one in maintenance.
+    is_possible = can_have_pool(state, to) and state.nodes[to].schedulable
+    has_data = bool(list_with_data(state, [volume.name], str(volume.node_id)))
+    return has_data and (is_possible or bool(list_active_users(state, volume.name)))
+
+
+def suggest_pool(state: State, volume: Volume) -> str:
+    """Return the end of a refusal to move a volume that is in use: how it could move all the same; "" if it cannot."""
+    names = _list_unpooled(state, volume) if records_copies(state) and not volume.snapshot else []
+    commands = [
+        f"`hivemind volume update {in_command(name, state.volumes[name].namespace)} --pooled`" for name in names
+    ]
+    return f", or let it move while they run, after {' and '.join(commands)}" if commands else ""
+
+
+def _list_unpooled(state: State, volume: Volume) -> list[str]:
+    """Return those of the volume and the ones mounted with it whose data is outside of the pool."""
+    names = list_with_data(state, find_companions(state, volume.name), str(volume.node_id))
+    return [name for name in names if not is_in_pool(state, name)]
+
+
+async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
+    """Move the volume's group to node `to`, and return the other volumes in it. The move outlasts the request.
+
+    Raises:
+        ApiError: the move was refused, given up or cancelled, or this daemon stops.
+    """
+    authorise_companions(call, volume)
+    await call.propose(BeginHandover(volume.name, to))
+    replica, name = call.deps.replica, short(volume.name)
+    group = find_group(replica.state, volume.name)
+    others = [] if group is None else [each for each in group.volumes if each != volume.name]
+    with call.services.closing.wait_scope(math.inf):
+        while group is not None and group.handover is not None and group.handover.to == to:
+            await replica.watch.wait_past(replica.watch.index)
+            group = find_group(replica.state, volume.name)
+        moved = replica.state.volumes.get(volume.name)
+        if moved is not None and moved.node_id == to:
+            return others
+        setback = None if group is None else group.setback
+        problem = "the move has ended, or the volume was deleted" if setback is None else setback.problem
+        raise Conflict(f"volume {name!r} was not moved to node {to}: {problem}")
+    command = f"hivemind volume info {in_command(volume.name, volume.namespace)}"
+    raise Unavailable(f"this node stops, and the move of volume {name!r} goes on: see `{command}`")
+
+
+async def cancel_volume_move(call: Call) -> Response:
+    """Cancel the move of a volume in the storage pool. It stays on its node, where stopped apps start again."""
+    volume = call.require_row(call.state.volumes, "volume_name", "volume")
+    authorise_companions(call, volume)
+    name, group = short(volume.name), find_group(call.state, volume.name)
+    if group is None or group.handover is None:
+        raise Conflict(f"volume {name!r} is not being moved")
+    if group.handover.reason == "drain":
+        raise Conflict(f"volume {name!r} moves because its node is drained: `hivemind node activate {group.writer}`")
+    if group.handover.reason == "pool":
+        raise Conflict(f"volume {name!r} moves into the storage pool, because it is pooled or is to have copies")
+    await call.propose(CancelHandover(volume.name, group.handover.since_s, "a user cancelled the move"))
+    return Response(Message(name=name, message=f"Move cancelled: the volume stays on node {group.writer}"))
+
+
+ROUTES = (
+    Route(
+        method="DELETE",
+        path="/volumes/{volume_name}/move",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=cancel_volume_move,
+        answer=Message,
+        subject=Subject("volumes", "volume_name"),
+    ),
+)

@@ -1,0 +1,140 @@
+"""What a node that is drained, removed or deleted still has of volumes with copies, in words for users. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from consensus.model.namespace import in_command, short
+from consensus.model.task import Task
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.volume_copies import is_away
+from consensus.queries.volume_groups import (
+    has_lost_writer,
+    is_in_pool,
+    list_task_groups,
+    list_with_data,
+    merge_policies,
+)
+from consensus.store.state import State
+
+
+class Hold(Struct, frozen=True):
+    """A reason why the cluster still needs a node.
+
+    Attributes:
+        volume: the one that names its group.
+        blocked: whether something stands in the way.
+        pinned: whether waiting does not help.
+    """
+
+    volume: str
+    message: str
+    blocked: bool = False
+    pinned: bool = False
+
+
+def follows_drain(state: State, group: VolumeGroup) -> bool:
+    """Return whether the group leaves a writer that drains: it has copies, or a user moves it."""
+    is_moving = group.handover is not None and group.handover.to != group.writer
+    return is_moving or merge_policies(state, group.volumes).copies > 1
+
+
+def find_carrying_group(state: State, task: Task) -> VolumeGroup | None:
+    """Return the group whose handover takes the task off its draining node. The task serves until then."""
+    node = state.nodes.get(task.node_id or "")
+    if node is None or not node.draining:
+        return None
+    groups = (group for group in list_task_groups(state, task) if group.writer == node.id)
+    return next((group for group in groups if follows_drain(state, group)), None)
+
+
+def list_holds(state: State, node_id: str) -> list[Hold]:
+    """Return the volumes with copies that the node writes, or of which it may have the only complete data."""
+    return [*list_written(state, node_id), *list_last_copies(state, node_id)]
+
+
+def list_written(state: State, node_id: str) -> Iterator[Hold]:
+    """Yield the volumes with copies that have yet to get another writer than the node."""
+    for _, group in sorted(state.volume_groups.items()):
+        if group.writer == node_id and follows_drain(state, group):
+            yield explain_move(state, group)
+    # The leader forms no group while it finds no node for a copy.
+    wanted = (name for name, policy in state.volume_policies.items() if policy.copies > 1)
+    for name in list_with_data(state, (name for name in wanted if name not in state.group_by_volume), node_id):
+        fewer = _suggest_copies(name, state.volumes[name].namespace, 1)
+        message = (
+            f"volume {short(name)} has no copy on another node: add a node that can have a storage pool,"
+            f" or leave the data here with {fewer}"
+        )
+        yield Hold(name, message, blocked=True, pinned=True)
+
+
+def explain_move(state: State, group: VolumeGroup) -> Hold:
+    """Say how far the group is on its way from a writer that drains."""
+    name, handover, setback = merge_policies(state, group.volumes).volume, group.handover, group.setback
+    volume = f"volume {short(name)}"
+    if has_lost_writer(state, group):
+        message = f"the data of {volume} is out of reach, and no copy has taken over: see {_suggest_info(name, group)}"
+        return Hold(name, message, blocked=True)
+    if handover is not None and handover.reason == "pool":
+        return Hold(name, f"{volume} moves into the storage pool first")
+    if handover is not None and group.is_stopping:
+        return Hold(name, f"{volume} moves to node {handover.to}: its containers stop, and the last changes follow")
+    if handover is not None:
+        is_complete = any(mirror.node_id == handover.to and mirror.current for mirror in group.mirrors)
+        data = "the latest changes are" if is_complete else "all its data is"
+        return Hold(name, f"{volume} moves to node {handover.to}: {data} being copied")
+    if not all(is_in_pool(state, each) for each in group.volumes):
+        message = (
+            f"{volume} has no copy yet, because it is not in the storage pool:"
+            f" keep its node active (`hivemind node activate {group.writer}`) until the copy is complete"
+        )
+        return Hold(name, message, blocked=True, pinned=True)
+    if setback is not None and setback.reason == "drain":
+        attempt = f"its move to node {setback.to} was given up, and will be tried again: " if setback.to else ""
+        return Hold(name, f"{volume} stays for now: {attempt}{setback.problem}", blocked=True)
+    return Hold(name, f"{volume} is about to move")
+
+
+def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:
+    """Yield the volumes whose writer is lost, and of which the node has a mirror.
+
+    The state does not tell which mirror is the newest, nor whether one that is not `current` has an older round.
+    """
+    for _, group in sorted(state.volume_groups.items()):
+        if node_id in group.mirror_ids and has_lost_writer(state, group):
+            name = merge_policies(state, group.volumes).volume
+            message = (
+                f"the copy here may be the newest data of volume {short(name)}, which node {group.writer} cannot serve:"
+                f" see {_suggest_info(name, group)}"
+            )
+            yield Hold(name, message, blocked=True)
+
+
+def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
+    """Yield the volumes of which a draining node still has a mirror. It is `blocked` if no other node replaces it."""
+    for _, group in sorted(state.volume_groups.items()):
+        if node_id not in group.mirror_ids or has_lost_writer(state, group):
+            continue
+        policy = merge_policies(state, group.volumes)
+        copy = f"the copy of volume {short(policy.volume)}"
+        others = [each for each in group.mirrors if each.node_id != node_id and not is_away(state, each.node_id)]
+        staying = [each for each in others if not state.nodes[each.node_id].draining]
+        if coming := [each.node_id for each in staying if not each.current]:
+            yield Hold(policy.volume, f"{copy} stays until the one on node {', '.join(coming)} is complete")
+        elif len(staying) >= policy.copies - 1:
+            yield Hold(policy.volume, f"{copy} is about to be removed")
+        else:
+            fewer = _suggest_copies(policy.volume, group.namespace, len(staying) + 1)
+            message = f"no other node can take {copy}: add one, or do without it by {fewer}"
+            yield Hold(policy.volume, message, blocked=True)
+
+
+def _suggest_copies(volume: str, namespace: str, copies: int) -> str:
+    return f"`hivemind volume update {in_command(volume, namespace)} --copies {copies}`"
+
+
+def _suggest_info(volume: str, group: VolumeGroup) -> str:
+    return f"`hivemind volume info {in_command(volume, group.namespace)}`"

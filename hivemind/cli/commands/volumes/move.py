@@ -1,0 +1,96 @@
+"""``hivemind volume move``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.rows import Row
+from hivemind.client.address import path_part
+from hivemind.client.errors import ClientError
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_FIRST_LOOK_S = 0.3
+
+
+@click.command()
+@click.argument("name")
+@click.argument("node", required=False)
+@click.option("--cancel", is_flag=True, help="Cancel the move of a volume in the storage pool. Give no NODE.")
+@pass_session
+def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
+    """Move a volume to NODE, and wait until it is there.
+
+    A volume in the storage pool moves while its apps run, together with the volumes that they mount, too. The apps
+    stop only for the last changes. For other volumes, the apps must be stopped, and no job may run on them.
+    """
+    path = f"/volumes/{path_part(name)}"
+    if cancel == (node is not None):
+        raise click.UsageError("expected either NODE or --cancel")
+    if node is None:
+        show(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
+    else:
+        show(session.output, session.run(lambda client: _move(client, path, node)))
+
+
+async def _move(client: Client, path: str, node: str) -> Any:
+    import trio
+
+    answer, refusal = None, None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_show_progress, client, path)
+        try:
+            answer = await copy_data(client, f"{path}/move", {"node": node})
+        except ClientError as error:
+            refusal = error  # Raised here, it would be part of a group.
+        nursery.cancel_scope.cancel()
+    if refusal is not None:
+        raise refusal
+    return answer
+
+
+async def _show_progress(client: Client, path: str) -> None:
+    """Print each step of a move that the nodes carry out. Other moves have no steps."""
+    import trio
+
+    from hivemind.cli.waits.polling import look_until
+
+    shown = ""
+
+    async def look() -> bool:
+        nonlocal shown
+        try:
+            volume = await client.get(path)
+        except ClientError:
+            return True  # A user may have the permission to move, and not to read. The move has its own errors.
+        line = _describe_move(volume)
+        if line and not shown:
+            where = f"{volume['name']} -n {volume['namespace']}"
+            print_remark(f"The move goes on after Ctrl-C: `hivemind volume move {where} --cancel` ends it")
+        if line and line != shown:
+            print_remark(line)
+            shown = line
+        return False
+
+    await trio.sleep(_FIRST_LOOK_S)
+    await look_until(look)
+
+
+def _describe_move(volume: Row) -> str:
+    """Return the present step of the volume's move; "" if it has none."""
+    replication = volume.get("replication") or {}
+    ongoing = replication.get("move")
+    if ongoing is None:
+        return ""
+    names, to = ", ".join((volume["name"], *replication["copied_with"])), ongoing["to"]
+    if ongoing["stage"] == "stopping":
+        return f"{names}: the apps stop, and the last changes go to {to}"
+    is_complete = any(copy["node_id"] == to and copy["state"] in ("ready", "late") for copy in replication["copies"])
+    return f"{names}: {'the latest changes go' if is_complete else 'all data goes'} to {to}, while the apps run"

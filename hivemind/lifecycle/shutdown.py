@@ -1,0 +1,147 @@
+"""Hands the volumes with copies that this node writes to other nodes, before its machine shuts down.
+
+The unit is ordered after the engine and the network, and systemd unmounts the storage pool after all services. So these
+still work while the daemon stops. A mere restart of the daemon moves nothing: its containers keep running.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import structlog
+import trio
+
+from consensus.commands import BeginHandover, CancelHandover
+from consensus.log.errors import ConsensusError
+from consensus.model.node import NodeStatus
+from consensus.model.volume_group import Handover, VolumeGroup
+from consensus.outcomes import Refusal
+from consensus.queries.volume_groups import find_group
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.observability import service_manager
+from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.handovers import list_targets
+from runtime.supervision.containment import contained
+
+log = structlog.get_logger()
+
+LONGEST_S = 90.0
+"""How long the shutdown waits for all handovers. It leaves room for a database that takes a minute to stop."""
+LEADERLESS_S = 10.0
+"""How long it waits without a leader, as when all machines shut down at once."""
+_REST_OF_STOP_S = 60.0
+"""The unit's `TimeoutStopSec`, which the handovers must not use up."""
+_PROPOSE_S = 5.0
+_LOOK_S = 0.5
+
+
+class Shutdown:
+    """`hand_over` is the first step of a daemon that stops.
+
+    Args:
+        has_leader: whether this node knows a leader.
+        is_machine_stopping: whether the machine reboots or powers off.
+    """
+
+    def __init__(
+        self,
+        node_id: str,
+        fsm: StateMachine,
+        proposer: Proposer,
+        *,
+        has_leader: Callable[[], bool],
+        is_machine_stopping: Callable[[], Awaitable[bool]],
+    ) -> None:
+        self._node_id = node_id
+        self._fsm = fsm
+        self._proposer = proposer
+        self._has_leader = has_leader
+        self._is_machine_stopping = is_machine_stopping
+
+    async def hand_over(self) -> None:
+        """If the machine shuts down, return when each group has another writer or cannot get one in time."""
+        if not any(group.mirrors for group in self._list_written()) or not await self._is_machine_stopping():
+            return
+        service_manager.delay_stop("handing volumes over to their copies", LONGEST_S + _REST_OF_STOP_S)
+        # Only those of now: a node that shuts down, too, must not get its own back.
+        volumes = [group.volumes[0] for group in self._list_written() if group.mirrors]
+        async with trio.open_nursery() as nursery:
+            for volume in volumes:
+                nursery.start_soon(self._move, volume)
+
+    def _list_written(self) -> list[VolumeGroup]:
+        return [group for _, group in sorted(self._fsm.state.volume_groups.items()) if group.writer == self._node_id]
+
+    def _find_written(self, volume: str) -> VolumeGroup | None:
+        group = find_group(self._fsm.state, volume)
+        return group if group is not None and group.writer == self._node_id else None
+
+    async def _move(self, volume: str) -> None:
+        with contained(f"volume {volume}"):
+            problem = f"the move took longer than {LONGEST_S:g} s"
+            with trio.move_on_after(LONGEST_S):
+                problem = await self._try_targets(volume)
+            if not problem:
+                log.info("volume_handed_over", volume=volume)
+                return
+            log.warning("volume_not_handed_over", volume=volume, reason=problem)
+            await self._cancel(volume, problem)
+
+    async def _try_targets(self, volume: str) -> str:
+        """Return why the volume's group is still on this node; "" if it is not."""
+        tried: set[str] = set()
+        problem = "no node with a complete copy is ready and can run its apps"
+        while (group := self._find_written(volume)) is not None:
+            if group.handover is not None:
+                tried.add(group.handover.to)
+                if obstacle := await self._wait_for_end(volume, group.handover):
+                    return obstacle
+                after = self._find_written(volume)
+                problem = after.setback.problem if after is not None and after.setback is not None else problem
+                continue
+            to = next((each for each in _list_current_targets(self._fsm.state, group) if each not in tried), None)
+            if to is None:
+                return problem
+            tried.add(to)
+            try:
+                committed = await self._proposer.propose(BeginHandover(volume, to, "shutdown"), timeout_s=LEADERLESS_S)
+            except ConsensusError as error:
+                return str(error)
+            if isinstance(committed.outcome, Refusal):
+                problem = committed.outcome.message
+        return ""
+
+    async def _wait_for_end(self, volume: str, handover: Handover) -> str:
+        """Return "" when the handover is finished or cancelled, or why it is no use to wait for that."""
+        led_at_s = trio.current_time()
+        while (group := self._find_written(volume)) is not None and group.handover is not None:
+            if group.handover.since_s != handover.since_s:
+                break
+            target = self._fsm.state.nodes.get(handover.to)
+            if target is not None and target.status is NodeStatus.RESTARTING:
+                return f"node {handover.to} is stopping, too"
+            if self._has_leader():
+                led_at_s = trio.current_time()
+            elif trio.current_time() - led_at_s >= LEADERLESS_S:
+                return "the cluster has no leader"
+            with trio.move_on_after(_LOOK_S):
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
+        return ""
+
+    async def _cancel(self, volume: str, problem: str) -> None:
+        """Give up this shutdown's handover, which would otherwise stop the apps again after the reboot."""
+        group = self._find_written(volume)
+        if group is None or group.handover is None or group.handover.reason != "shutdown":
+            return
+        try:
+            await self._proposer.propose(CancelHandover(volume, group.handover.since_s, problem), timeout_s=_PROPOSE_S)
+        except ConsensusError as error:
+            log.warning("move_not_cancelled", volume=volume, reason=str(error))
+
+
+def _list_current_targets(state: State, group: VolumeGroup) -> list[str]:
+    """Return the nodes that need only an increment. A whole copy would hardly be done in time."""
+    current = {mirror.node_id for mirror in group.mirrors if mirror.current}
+    return [each for each in list_targets(state, group, Layout(state).make_hosts(group.volumes)) if each in current]

@@ -1,0 +1,158 @@
+"""A node that leaves, or whose machine shuts down, while it has volumes with copies. The tests play the other parts."""
+
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from consensus import commands as c
+from consensus.model.node import NodeStatus
+from consensus.replica.proposer import Committed
+from hivemind.lifecycle import shutdown
+from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, Leaving
+from hivemind.lifecycle.shutdown import Shutdown
+from runtime.peers.errors import PeerRefusal
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+
+
+def make_proposer(cluster):
+    async def propose(command, timeout_s=10.0):
+        await trio.lowlevel.checkpoint()
+        outcome = cluster(command)
+        return Committed(cluster.fsm.index, outcome)
+
+    return SimpleNamespace(propose=propose)
+
+
+@asynccontextmanager
+async def running(work):
+    """Yields an event that is set when `work` has returned."""
+    done = trio.Event()
+
+    async def run():
+        await work()
+        done.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run)
+        await trio.sleep(1)
+        yield done
+        nursery.cancel_scope.cancel()
+
+
+async def is_over(done, within_s=1.0):
+    with trio.move_on_after(within_s):
+        await done.wait()
+    return done.is_set()
+
+
+# -- leaving
+
+
+def make_leaving(cluster, node_id="n1"):
+    async def nothing(**_):
+        await trio.lowlevel.checkpoint()
+
+    raft = SimpleNamespace(is_leader=False, leadership=SimpleNamespace(voters=()))
+    return Leaving(node_id, cluster.fsm, make_proposer(cluster), raft, SimpleNamespace(leave=nothing), nothing)
+
+
+@pytest.mark.parametrize("replicas", [0, 1])
+async def test_a_node_leaves_only_when_its_volume_has_moved_and_has_its_copies_again(autojump_clock, replicas):
+    cluster = make_copied(app={"replicas": replicas})
+    leaving = make_leaving(cluster)
+    await leaving.serve("", None)
+    async with running(leaving.run) as left:
+        cluster.settle()
+        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        cluster.hand_over()
+        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        cluster.complete()
+        assert await is_over(left)
+    assert "n1" not in cluster.state.nodes
+    assert (cluster.group.writer, cluster.group.mirror_ids) == ("n2", ["n3"])
+
+
+@pytest.mark.parametrize(("nodes", "waits"), [(2, False), (3, True)])
+async def test_a_mirror_waits_for_its_replacement_if_there_can_be_one(autojump_clock, nodes, waits):
+    """The leader has not chosen the replacement yet."""
+    leaving = make_leaving(make_copied(nodes), "n2")
+    await leaving.serve("", None)
+    async with running(leaving.run) as left:
+        assert await is_over(left, 3 * DRAIN_TIMEOUT_S) is not waits
+
+
+async def test_the_last_copy_stays_until_a_user_activates_its_node(autojump_clock):
+    cluster = make_copied()
+    cluster.lose_writer()
+    leaving = make_leaving(cluster, "n2")
+    await leaving.serve("", None)
+    async with running(leaving.run) as left:
+        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        cluster.accepted(c.SetMaintenance(node_id="n2", enable=False))
+        cluster.set_status("n1", NodeStatus.READY)
+        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        assert not leaving.under_way
+        assert cluster.state.nodes["n2"].schedulable
+
+
+async def test_a_node_with_a_volume_that_has_no_copy_yet_refuses_to_leave(autojump_clock):
+    cluster = Cluster(2)
+    cluster.accepted(c.SetMaintenance(node_id="n2", enable=True))
+    cluster.create(copies=2)
+    cluster.deploy()
+    with pytest.raises(PeerRefusal, match="volume data has no copy on another node"):
+        await make_leaving(cluster).serve("", None)
+
+
+# -- shutdown
+
+
+def make_shutdown(cluster, *, is_stopping=True, has_leader=True):
+    async def ask():
+        assert is_stopping is not None, "systemd is asked without need"
+        return is_stopping
+
+    return Shutdown("n1", cluster.fsm, make_proposer(cluster), has_leader=lambda: has_leader, is_machine_stopping=ask)
+
+
+async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_copy(autojump_clock):
+    cluster = make_copied(copies=3)
+    async with running(make_shutdown(cluster).hand_over) as done:
+        first = cluster.group.handover
+        assert (first.to, first.reason) == ("n2", "shutdown")
+        cluster.accepted(c.CancelHandover("data", first.since_s, "its disk is full"))
+        assert not await is_over(done)
+        cluster.hand_over()
+        assert await is_over(done)
+    assert cluster.group.writer == "n3"
+
+
+async def test_a_restart_of_the_daemon_moves_nothing(autojump_clock):
+    cluster = make_copied()
+    before = cluster.fsm.index
+    await make_shutdown(cluster, is_stopping=False).hand_over()
+    await make_shutdown(Cluster(), is_stopping=None).hand_over()
+    assert cluster.fsm.index == before
+
+
+async def test_a_shutdown_does_not_wait_for_a_whole_copy(autojump_clock):
+    cluster = make_copied()
+    cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
+    before = cluster.fsm.index
+    await make_shutdown(cluster).hand_over()
+    assert cluster.fsm.index == before
+
+
+@pytest.mark.parametrize(
+    ("cause", "limit_s"), [("longer", shutdown.LONGEST_S), ("no leader", shutdown.LEADERLESS_S), ("stopping, too", 1)]
+)
+async def test_a_shutdown_gives_up_in_time(autojump_clock, cause, limit_s):
+    cluster = make_copied()
+    async with running(make_shutdown(cluster, has_leader=cause != "no leader").hand_over) as done:
+        if cause == "stopping, too":
+            cluster.set_status("n2", NodeStatus.RESTARTING)
+        assert await is_over(done, limit_s)
+    assert cluster.group.handover is None
+    assert cause in cluster.group.setback.problem

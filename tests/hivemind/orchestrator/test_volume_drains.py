@@ -1,0 +1,168 @@
+"""Drains, removals and the scale-in of nodes that have volumes with copies."""
+
+import pytest
+
+from consensus import commands as c
+from consensus.model.mounts import VolumeMount
+from consensus.model.node import NodeStatus
+from consensus.model.volume import Volume
+from consensus.model.volume_group import VolumePolicy
+from consensus.outcomes import Refusal
+from consensus.queries.drain import measure_drain_progress
+from consensus.queries.replica_volumes import OWNER
+from consensus.queries.volume_groups import find_group
+from consensus.queries.volume_moves import list_mirrored
+from hivemind.cloud.pools.spare import Remainder, data_on, why_kept
+from hivemind.orchestrator import rolling
+from tests.consensus.making import spec
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+
+
+def drain(cluster, node_id="n1", *, enable=True):
+    cluster.accepted(c.SetMaintenance(node_id=node_id, enable=enable, drain=enable))
+    for _ in range(3):
+        cluster.accepted(*rolling.plan(cluster.state, cluster.state.apps))
+        cluster.settle()
+
+
+def read_drain(cluster, node_id="n1"):
+    progress = measure_drain_progress(cluster.state, cluster.state.nodes[node_id])
+    return [(each.app or each.volume, each.message, each.blocked, each.pinned) for each in progress.remaining]
+
+
+def list_places(cluster):
+    return sorted((task.app, task.node_id, task.serving) for task in cluster.state.tasks.values())
+
+
+@pytest.mark.parametrize("app", [{}, {"keep_lost": True}, {"min_available": 0}])
+def test_a_replica_serves_without_a_successor_until_the_move_stops_it(app):
+    cluster = make_copied(app=app)
+    drain(cluster)
+    assert list_places(cluster) == [("db", "n1", True)]
+    assert read_drain(cluster) == [("db", "volume data moves to node n2: the latest changes are being copied", 0, 0)]
+    cluster.hand_over()
+    assert list_places(cluster) == [("db", "n2", True)]
+    assert read_drain(cluster) == []
+    assert [hold.message for hold in list_mirrored(cluster.state, "n1")] == [
+        "the copy of volume data stays until the one on node n3 is complete"
+    ]
+    cluster.complete()
+    assert cluster.group.mirror_ids == ["n3"]
+
+
+def test_a_drain_waits_for_the_volume_of_a_stopped_app():
+    cluster = make_copied(app={"replicas": 0})
+    drain(cluster)
+    assert [name for name, *_ in read_drain(cluster)] == ["data"]
+    cluster.hand_over()
+    assert read_drain(cluster) == []
+
+
+def test_a_volume_without_copies_stays_as_before():
+    cluster = Cluster()
+    cluster.create(pooled=True)
+    cluster.deploy()
+    drain(cluster)
+    ((_, message, _, pinned),) = read_drain(cluster)
+    assert pinned
+    assert "`hivemind volume move data NODE -n default`" in message
+    cluster.accepted(c.BeginHandover("data", "n3"))
+    assert read_drain(cluster) == [("db", "volume data moves to node n3: all its data is being copied", 0, 0)]
+    cluster.hand_over()
+    assert list_places(cluster) == [("db", "n3", True)]
+
+
+def test_a_drain_says_why_no_move_begins_and_goes_to_a_node_without_a_copy():
+    cluster = make_copied(app={"cpu": 4})
+    cluster.deploy("big", volumes=(), replicas=2, cpu=4)
+    on_n3 = next(task for task in cluster.state.tasks.values() if task.node_id == "n3")
+    drain(cluster)
+    ((_, message, blocked, pinned),) = read_drain(cluster)
+    assert message.startswith("volume data stays for now: db cannot run on node n2: ")
+    assert blocked
+    assert not pinned
+    assert ("db", "n1", True) in list_places(cluster)
+    cluster.accepted(c.RemoveTasks([on_n3.id]), c.ScaleApp("big", 1))
+    cluster.settle()
+    assert cluster.group.handover.to == "n3"
+
+
+def test_a_drain_that_is_repeated_does_not_wait_for_the_end_of_the_first():
+    cluster = make_copied()
+    drain(cluster)
+    drain(cluster, enable=False)
+    assert (cluster.group.handover, cluster.group.setback) == (None, None)
+    drain(cluster)
+    assert cluster.group.handover.to == "n2"
+
+
+def test_a_drain_moves_one_replica_at_a_time_if_min_available_says_so():
+    cluster = Cluster()
+    for name in ("data-1", "data-2"):
+        volume = Volume(name=name, node_id="n1", labels={OWNER: "db"}, created_at_s=1.0)
+        cluster.accepted(c.CreateVolume(volume, policy=VolumePolicy(volume="", copies=2)))
+    cluster.accepted(
+        c.DeployApp(spec("db", replicas=2, min_available=1, volumes=[VolumeMount("data", "/d", per_replica=True)]))
+    )
+    cluster.settle()
+    drain(cluster)
+    first, second = sorted(cluster.state.volume_groups.values(), key=lambda group: group.handover is None)
+    assert first.handover is not None
+    assert second.handover is None
+    assert "min_available (1)" in second.setback.problem
+    names = {first.volumes[0]: "hivemind_pool-moved"}
+    cluster.accepted(c.StopForHandover(first.id, first.epoch, first.handover.since_s))
+    cluster.settle()
+    assert find_group(cluster.state, second.volumes[0]).handover is None
+    cluster.accepted(c.FinishHandover(first.id, first.epoch, first.handover.since_s, names))
+    cluster.settle()
+    assert find_group(cluster.state, second.volumes[0]).handover is not None
+
+
+def test_a_volume_that_has_no_copy_yet_holds_the_drain():
+    cluster = Cluster()
+    cluster.create()
+    cluster.deploy(replicas=0)
+    cluster.accepted(c.SetMaintenance(node_id="n1", enable=True, drain=True))
+    cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
+    cluster.settle()
+    ((name, message, _, pinned),) = read_drain(cluster)
+    assert name == "data"
+    assert pinned
+    assert "`hivemind node activate n1`" in message
+
+
+def test_a_node_with_the_only_data_is_removed_only_by_force():
+    cluster = make_copied(app={"replicas": 0})
+    assert "still writes volume 'data'" in cluster(c.RemoveNode("n1")).message
+    cluster.lose_writer()
+    assert "may be the newest data of volume data" in cluster(c.RemoveNode("n2")).message
+    assert data_on(cluster.state, "n2") == "it has a copy of volume data, whose writer is lost"
+    cluster.accepted(c.SetMaintenance(node_id="n2", enable=True, drain=True))
+    assert [(name, blocked) for name, _, blocked, _ in read_drain(cluster, "n2")] == [("data", True)]
+    assert not isinstance(cluster(c.RemoveNode("n3")), Refusal)
+    assert not isinstance(cluster(c.RemoveNode("n2", force=True)), Refusal)
+
+
+@pytest.mark.parametrize("node_id", ["n1", "n2"], ids=["writer", "mirror"])
+def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id):
+    def explain(cluster, leaving=()):
+        return why_kept(cluster.state, cluster.state.nodes[node_id], leaving)
+
+    cluster = make_copied()
+    assert explain(cluster) == ""
+    rest = Remainder(cluster.state, {}, cluster.wall_s)
+    assert rest.without(node_id)
+    assert not any(rest.without(other) for other in cluster.state.nodes if other != node_id)
+    assert explain(cluster, ["n3"]) == "no other node can take its copy of volume data"
+    assert explain(make_copied(copies=3)) == "no other node can take its copy of volume data"
+    cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
+    assert explain(cluster) == "the copies of volume data are incomplete, or are being moved"
+
+
+def test_a_scale_in_keeps_a_writer_whose_app_fits_nowhere_else_or_that_is_lost():
+    cluster = make_copied(app={"cpu": 4})
+    cluster.deploy("big", volumes=(), replicas=2, cpu=4)
+    assert not Remainder(cluster.state, {}, cluster.wall_s).without("n1")
+    cluster.set_status("n1", NodeStatus.LOST)
+    assert data_on(cluster.state, "n1") == "it has the data of volume data"

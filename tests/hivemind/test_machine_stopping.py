@@ -1,0 +1,31 @@
+"""What the daemon asks of systemd, and tells it, when it stops."""
+
+import socket
+
+import pytest
+
+from hivemind.observability import service_manager
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [("echo stopping; exit 1", True), ("echo running", False), ("echo degraded; exit 1", False), (None, False)],
+)
+async def test_only_the_state_stopping_is_a_shutdown(tmp_path, monkeypatch, script, expected):
+    if script is not None:
+        (tmp_path / "systemctl").write_text(f'#!/bin/sh\n[ "$*" = is-system-running ] || exit 2\n{script}\n')
+        (tmp_path / "systemctl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    assert await service_manager.is_machine_stopping() is expected
+    monkeypatch.delenv("NOTIFY_SOCKET")
+    assert not await service_manager.is_machine_stopping()
+
+
+def test_a_handover_extends_the_time_to_stop(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOTIFY_SOCKET", "notify")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind("notify")
+        service_manager.delay_stop("moving", 150.0)
+        assert manager.recv(200).split() == [b"STOPPING=1", b"STATUS=moving", b"EXTEND_TIMEOUT_USEC=150000000"]
