@@ -75,6 +75,7 @@ class Rounds:
         """By key, the names of the snapshots that can be parents, oldest first."""
         self._inherited: set[str] = set()
         self._needs_pruning = False
+        self._has_frozen = False
         self._pins: dict[str, set[str]] = {}
         """By mirror, the snapshots that it has last received, and those on their way to it."""
         self._on_mirror: dict[str, Mapping[str, Sequence[str]]] = {}
@@ -140,13 +141,18 @@ class Rounds:
             await self._prune()
 
     async def _take(self, not_before_s: float) -> Round:
-        for attempt in range(_FREE_ATTEMPTS + _FROZEN_ATTEMPTS):
-            switches = await self._find_switches() if attempt >= _FREE_ATTEMPTS else ()
+        # Each attempt costs commits, which a kernel that needs the freeze would waste in every round.
+        free_attempts = 2 if self._has_frozen else _FREE_ATTEMPTS
+        switches: Sequence[Path] = ()
+        for attempt in range(free_attempts + _FROZEN_ATTEMPTS):
+            if attempt == free_attempts:
+                switches = await self._find_switches()
             async with freeze(switches):
                 taken = await self._try(trio.current_time() if attempt else not_before_s)
             if taken is not None:
-                if switches:
+                if switches and not self._has_frozen:
                     log.info("containers_frozen_for_round", containers=len(switches))
+                self._has_frozen = bool(switches)
                 return taken
             self._are_all_changing = False
         raise OSError("the volumes change too fast to be copied at one instant")
