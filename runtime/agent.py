@@ -23,6 +23,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.awaited_ports import find_awaited_ports
+from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.writers import find_contested_volume, follows_when_ready
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine, Written
@@ -43,8 +44,9 @@ from runtime.supervision.containment import Units
 from runtime.supervision.restarts import keep_running
 from runtime.tasks.dependents import wait_for_dependents
 from runtime.tasks.driver import TaskDriver
+from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls
-from runtime.tasks.inputs import Desired, Permitted, Seen, Unassigned
+from runtime.tasks.inputs import Desired, Fenced, Permitted, Seen, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.port_names import numbered
 from runtime.tasks.service_links import make_service_links
@@ -81,6 +83,7 @@ class Agent:
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins to registries.
         drain: returns when the replica with this task id, which leaves, has answered its requests.
+        fences: are put around the replicas whose volumes fail over by themselves.
     """
 
     def __init__(
@@ -106,7 +109,9 @@ class Agent:
         urls: UserUrls | None = None,
         drain: Callable[[str], Awaitable[None]] | None = None,
         pool: StoragePool | None = None,
+        fences: Fences | None = None,
     ) -> None:
+        fences = fences or Fences()
         self._drain = drain
         self._config = config or AgentConfig()
         self._config.validate()
@@ -116,7 +121,7 @@ class Agent:
         self._caught_up = caught_up
         self._own = labels.own_labels(cluster_id, node_id)
         self._engine_watch = EngineWatch(engine, self._own, self._config, conditions or NodeConditions())
-        self._prober = Prober(engine, now_s=now_s)
+        self._prober = Prober(engine, now_s=now_s, was_fenced=fences.was_closed)
         self._reporter = StatusReporter(
             node_id,
             fsm,
@@ -163,6 +168,7 @@ class Agent:
             data=data,
             images=images,
             find_holding=self._find_holding,
+            fences=fences,
         )
         self._data = data
         self._tasks: TaskDriver | None = None
@@ -256,6 +262,13 @@ class Agent:
         if self._tasks is not None:
             self._permit_all(self._tasks)
 
+    def note_fence(self, task_id: str, *, is_closed: bool) -> None:
+        """Show in a replica's status whether the kernel drops its packets."""
+        if (tasks := self._tasks) is not None:
+            for lifecycle in tasks:
+                if labels.replica_of(lifecycle.task_id) == task_id:
+                    tasks.feed_known(lifecycle, Fenced(is_closed))
+
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled; the containers keep running. Reports `started` after the first attempt to list them."""
         self._fsm.on_write(self._note_written)
@@ -300,6 +313,10 @@ class Agent:
             self._respecified.update(self._known)
         elif self._changed is not None:
             self._changed.update((key, None) for table, key in rows if table == "tasks")
+            if any(table == "volume_groups" for table, _ in rows):
+                users = {task.id for task in self._known.values() if self._mounts(task.id)}
+                self._changed.update(dict.fromkeys(users))
+                self._respecified |= users
             # A spec that changes under its replicas can have other routes.
             respecified = {key for table, key in rows if table == "specs"}
             for task in list(self._known.values()) if respecified else ():
@@ -325,7 +342,8 @@ class Agent:
             if check_changed or task is not known or task_id in self._respecified:
                 self._respecified.discard(task_id)
                 spec, checks = numbered(state.resolve_spec(task)), self._checks_of(state, task)
-                desired = Desired(task, spec, checks, self._is_observed, find_awaited_ports(state, task))
+                has_mirrors = any(group.mirrors for group in list_task_groups(state, task))
+                desired = Desired(task, spec, checks, self._is_observed, find_awaited_ports(state, task), has_mirrors)
                 self._known[task_id] = task
                 tasks.feed(task_id, desired)
         elif known is not None:

@@ -1,4 +1,4 @@
-"""What a node finds in a running container without a check: a closed port, or a crash loop.
+"""What a node finds in a running container without a check: a closed port, a crash loop, or a closed fence.
 
 A task's status has no room for another field, so the findings travel in its message. This module writes and reads them.
 """
@@ -16,6 +16,8 @@ _SILENT = f"{_OTHERS}no TCP port"
 _UNSEEN = "; its other ports cannot be seen"
 _CRASHES = "keeps crashing: "
 _MOST_NAMED = 8
+
+FENCED = "fenced: its traffic is paused until the leader renews the lease on its volumes"
 
 MOST_RESTARTS = 8
 """With the default pauses, a program has then failed for half a minute. Some fail until their database is there."""

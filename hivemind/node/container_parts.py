@@ -11,6 +11,7 @@ from hivemind.node.copy_watch import CopyWatch
 from hivemind.node.core import NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import Tracing
+from hivemind.node.fence_parts import make_fence_keeper
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.key_parts import KeyParts
 from hivemind.node.network_parts import NetworkParts
@@ -81,6 +82,7 @@ class ContainerParts:
             network.packet_rules.note_report()
             tracing.containers.note(task_id, status)
 
+        self.fences = make_fence_keeper(core, caught_up)
         self.agent = Agent(
             node_id=node_id,
             cluster_id=core.identity.cluster_id,
@@ -101,6 +103,7 @@ class ContainerParts:
             urls=urls,
             drain=proxy.drain.wait,
             pool=self.pool,
+            fences=self.fences,
         )
         self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = VitalsSampler(

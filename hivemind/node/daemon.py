@@ -183,6 +183,7 @@ class Daemon:
         else:
             parts.membership.set_meta(meta_of(self.core, Intent.RESTARTING))
             await parts.cluster.presence.announce_restart()
+            await parts.containers.fences.extend(self.core.config.restart_grace_s)
         await parts.api.wait_ended()
         if left:
             core = self.core

@@ -108,6 +108,8 @@ class Parts:
     def list_parts(self) -> list[Part]:
         """Return the parts that start before the API, in order."""
         return [
+            # First, because the leases of a daemon that was killed are about to end.
+            Part("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
             *self.cluster.list_parts(),
             *self.network.list_early_parts(),
             Part("agent", self.containers.agent.run),

@@ -164,6 +164,7 @@ class ContainerState(Struct, frozen=True, kw_only=True):
         address6: the container's IPv6 address, if it has one.
         port_map: container port → port at `address`. The numbers are equal if the container has its own address.
         writes: the sources of the mounts that are not read-only: the engine's names of volumes, and host paths.
+        reads: the sources of the read-only mounts.
         network_of: the id of the container whose network this one shares. The addresses and ports are that one's.
         image_volumes: the names of the volumes that the engine itself made for the image's `VOLUME` paths, by path.
     """
@@ -185,6 +186,7 @@ class ContainerState(Struct, frozen=True, kw_only=True):
     port_map: Mapping[int, int] = {}
     pid: int | None = None
     writes: frozenset[str] = frozenset()
+    reads: frozenset[str] = frozenset()
     network_of: str | None = None
     image_volumes: Mapping[str, str] = {}
 

@@ -49,10 +49,18 @@ class Prober:
     """`report` returns the results of a task, also after the end of its run.
 
     The checks of the app's services are separate from those of the container (`service` is None); "" is the app's own
-    service.
+    service. `was_fenced` says whether the kernel has dropped a task's packets since a time of trio's clock: a probe
+    that failed then says nothing about the container.
     """
 
-    def __init__(self, engine: Engine, *, now_s: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        *,
+        now_s: Callable[[], float],
+        was_fenced: Callable[[str, float], bool] = lambda task_id, since_s: False,
+    ) -> None:
+        self._was_fenced = was_fenced
         self.probes = Probes(engine)
         self._now_s = now_s
         self._scopes: dict[str, dict[str | None, trio.CancelScope]] = {}
@@ -195,8 +203,9 @@ class Prober:
         plan = checkup.plan(name)
         while name in checkup.due:
             await trio.sleep(max(_MIN_PAUSE_S, checkup.pause_s(name, self._now_s())))
+            began_at_s = trio.current_time()
             result = await contain_probe(task_id, self.probes.probe(plan.target, timeout_s=plan.rules.timeout_s))
-            if result is None:
+            if result is None or (not result.passed and self._was_fenced(task_id, began_at_s)):
                 continue
             before = checkup.verdict
             verdict = checkup.record(name, result.message, self._now_s())

@@ -1,4 +1,4 @@
-"""Sockets in the network namespaces of other processes."""
+"""Sockets in the network namespaces of other processes, and in new ones."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import ctypes
 import os
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -37,3 +38,16 @@ def in_network_of(pid: int, work: Callable[[], T]) -> T:
     if errors:
         raise errors[0]
     return results[0]
+
+
+def in_new_network(work: Callable[[], T]) -> T:
+    """Do as `in_network_of` in a new namespace, which lasts as long as the sockets that `work` opens."""
+
+    def enter() -> T:
+        if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
+            raise OSError(ctypes.get_errno(), f"no new network namespace: {os.strerror(ctypes.get_errno())}")
+        return work()
+
+    # unshare(2) moves the calling thread only, so it is called in a thread that ends afterwards.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(enter).result()

@@ -19,17 +19,22 @@ def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
     A dump that was inconsistent because objects changed meanwhile is repeated. After `_MAX_ATTEMPTS` the last one is
     returned as it is.
     """
-    request = message(kind, body, DUMP)
-    bodies: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol) as kernel:
         # NETLINK_GET_STRICT_CHK makes the kernel filter by the request's fields. Kernels before 4.20 dump everything.
         with suppress(OSError):
             kernel.setsockopt(_SOL_NETLINK, _STRICT, 1)
-        for _ in range(_MAX_ATTEMPTS):
-            kernel.send(request)
-            bodies, interrupted = _read_answers(kernel)
-            if not interrupted:
-                break
+        return dump_through(kernel, kind, body)
+
+
+def dump_through(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
+    """Do `dump` through an open socket."""
+    request = message(kind, body, DUMP)
+    bodies: list[bytes] = []
+    for _ in range(_MAX_ATTEMPTS):
+        kernel.send(request)
+        bodies, interrupted = _read_answers(kernel)
+        if not interrupted:
+            break
     return bodies
 
 

@@ -16,6 +16,7 @@ side_specs         pure: the specs of the containers beside the main one
 
 driver             feeds the lifecycles and performs their effects
 replicas           gives the containers of each replica their turns
+fences             what is asked about the fences around replicas whose volumes fail over
 dependents         stops the replicas of deleted apps after those that depend on them
 operations         carries out the operations on the engine; `image_pulls` shares pulls between tasks
 lent_names         keeps containers from getting the base image of a build that has borrowed their image's name

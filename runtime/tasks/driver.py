@@ -9,7 +9,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.model.task import Health, TaskState
+from consensus.model.task import HOLDER, Health, TaskState
 from consensus.model.wait import AwaitsWriter, sentence
 from runtime import labels
 from runtime.health.checkup import Verdict
@@ -111,6 +111,9 @@ class TaskDriver:
 
     def feed(self, task_id: str, item: Input) -> None:
         """Feed an input to the task's lifecycle, which is created if there is none, and perform its effects."""
+        if isinstance(item, Seen) and labels.name_beside(task_id) == HOLDER:
+            # An earlier daemon may have given it to a replica whose spec needs none.
+            self._replicas.add_holder(labels.replica_of(task_id))
         lifecycle = self._lifecycles.get(task_id)
         if lifecycle is None:
             lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)

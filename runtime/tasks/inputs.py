@@ -18,7 +18,8 @@ class Desired(Struct, frozen=True):
     """The cluster's state assigns the task to this node, to run or to be removed.
 
     `service_checks` are the health checks of the services of the task's app; "" is its own service. `is_observed` and
-    `awaited_ports` are as `is_enabled` and `awaited` of `Observations`.
+    `awaited_ports` are as `is_enabled` and `awaited` of `Observations`. `has_mirrors`: other nodes have copies of the
+    task's volumes, and may have taken them over.
     """
 
     task: Task
@@ -26,6 +27,7 @@ class Desired(Struct, frozen=True):
     service_checks: Mapping[str, ServiceCheck] = {}
     is_observed: bool = False
     awaited_ports: AwaitedPorts | None = None
+    has_mirrors: bool = False
 
 
 class Unassigned(Struct, frozen=True):
@@ -51,6 +53,12 @@ class EngineBack(Struct, frozen=True):
 
 class LoginsChanged(Struct, frozen=True):
     """A login to a registry has changed, so a pull that failed may succeed now."""
+
+
+class Fenced(Struct, frozen=True):
+    """Whether the kernel drops the replica's packets, because a lease on its volumes has ended."""
+
+    is_closed: bool
 
 
 class ProcessExited(Struct, frozen=True):
@@ -147,6 +155,7 @@ Input = (
     | EngineAway
     | EngineBack
     | LoginsChanged
+    | Fenced
     | ProcessExited
     | Seen
     | ContainerEvent

@@ -47,6 +47,7 @@ from runtime.tasks.inputs import (
     EngineAway,
     EngineBack,
     Failed,
+    Fenced,
     Input,
     LoginsChanged,
     Permitted,
@@ -88,6 +89,7 @@ class TaskLifecycle:
         self._last_task: Task | None = None
         self._spec: AppSpec | None = None
         self._service_checks: Mapping[str, ServiceCheck] = {}
+        self._has_mirrors = False
         self._restarts: Restarts | None = None
         self._permitted = Permitted(start=False, remove=False)
         # Whether the engine's containers were listed, so that `container` None means that there is none.
@@ -128,7 +130,7 @@ class TaskLifecycle:
         Without a leader, starts are permitted but removals are not. A task that must not run twice then waits, because
         the cluster may have moved it to another node.
         """
-        once = self._runs_once or (self._spec is not None and self._spec.keep_lost)
+        once = self._runs_once or self._has_mirrors or (self._spec is not None and self._spec.keep_lost)
         return self._permitted.start and (self._permitted.remove or not once)
 
     @property
@@ -182,6 +184,10 @@ class TaskLifecycle:
             case LoginsChanged():
                 if self.status.state is TaskState.FAILED and self.container is None and not self._image_ready:
                     self._pauses.retry_now()
+            case Fenced(is_closed):
+                self._observations.is_fenced = is_closed
+                if not is_closed:
+                    self._pauses.retry_now()
             case ProcessExited():
                 if self.wanted and self._resumes and self.status.state is TaskState.RUNNING:
                     self._interrupt()
@@ -227,7 +233,7 @@ class TaskLifecycle:
         if not (task.wanted or task.run):
             self._has_failed = self._has_failed or task.failing or task_status.does_not_serve(task.status)
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks
-        self._last_task = task
+        self._last_task, self._has_mirrors = task, desired.has_mirrors
         self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
         if self._restarts is None:
             self._restarts = Restarts(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.findings import describe_crashes, is_about_crashes, is_about_ports
+from consensus.model.findings import FENCED, describe_crashes, is_about_crashes, is_about_ports
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
@@ -24,11 +24,13 @@ class Observations:
     Attributes:
         is_enabled: whether the cluster's feature level allows these findings, and the health `none`.
         awaited: the ports that the cluster's state names.
+        is_fenced: whether the kernel drops the replica's packets, because a lease on its volumes has ended.
     """
 
     def __init__(self) -> None:
         self.is_enabled = False
         self.awaited: AwaitedPorts | None = None
+        self.is_fenced = False
         # None until the first result in this run.
         self._ports: Verdict | None = None
         self._probed: PortTarget | None = None
@@ -45,7 +47,8 @@ class Observations:
         if ports != self._ports:
             # The probes begin again, because they may have ended with another verdict.
             self._ports, self._probed = ports, None
-        if is_closed or status.health is Health.NONE or (runs and is_about_crashes(status.message)):
+        is_doubted = runs and (is_about_crashes(status.message) or status.message == FENCED)
+        if is_closed or status.health is Health.NONE or is_doubted:
             return Verdict(Health.HEALTHY)
         return adopted_verdict(status.health, status.message)
 
@@ -86,6 +89,9 @@ class Observations:
         if not self.is_enabled or not own.health.serves:
             return own
         ports = self._judge_ports(self._find_target(checks, container))
+        if self.is_fenced and ports.health.serves:
+            # It stays among the endpoints, so that its clients only wait if the lease is late.
+            return Verdict(Health.DEGRADED, FENCED)
         if now_s < self._loops_until_s and ports.health is not Health.UNREADY:
             # While it waits for a port, the message must say so, for a daemon that adopts the container.
             return Verdict(Health.DEGRADED, self._loop_message) if ports.health.serves else ports

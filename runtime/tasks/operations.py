@@ -32,6 +32,7 @@ from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
 from runtime.tasks.container_exit import ended
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
+from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from runtime.tasks.inputs import Failed, Progressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
@@ -59,6 +60,7 @@ class Operations:
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins.
         find_holding: returns the devices that a task has got on this node.
+        fences: are put around the replicas whose volumes fail over by themselves.
     """
 
     def __init__(
@@ -83,7 +85,9 @@ class Operations:
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
         find_holding: Callable[[str], Holding | None] = lambda task_id: None,
+        fences: Fences | None = None,
     ) -> None:
+        self.fences = fences or Fences()
         self._find_holding = find_holding
         self._container = container
         self._doubt = doubt
@@ -116,9 +120,10 @@ class Operations:
             elif isinstance(operation, Start):
                 await self._admit(labels.replica_of(operation.task_id))
                 operation = replace(operation, spec=self._as_created(operation))
-            with self._volumes.uses.starting(_mounted(operation)):
-                async with self._limit(operation):
-                    container = await self._container_after(operation)
+            async with self._fence(operation):
+                with self._volumes.uses.starting(_mounted(operation)):
+                    async with self._limit(operation):
+                        container = await self._container_after(operation)
             if isinstance(operation, Start):
                 # Outside the limit, so that the next start does not wait for this answer.
                 container = await self._engine.inspect(operation.engine_id)
@@ -146,6 +151,12 @@ class Operations:
     def ended(self, task_id: str) -> None:
         """Note that nothing of the task is left here but its scratch directories."""
         self._scratch.ended(task_id)
+
+    def _fence(self, operation: Operation) -> AbstractAsyncContextManager[object]:
+        if not isinstance(operation, Start):
+            return nullcontext()
+        spec = operation.spec.replica if isinstance(operation.spec, SideSpec) else operation.spec
+        return self.fences.starting(operation.task_id, operation.engine_id, spec)
 
     def _limit(self, operation: Operation) -> AbstractAsyncContextManager[object]:
         if isinstance(operation, Inspect):

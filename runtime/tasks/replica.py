@@ -130,7 +130,9 @@ class Replica:
             waits_for=None,
             containers={},
         )
-        return Desired(task, self.specs[name], is_observed=self.desired.is_observed)
+        return Desired(
+            task, self.specs[name], is_observed=self.desired.is_observed, has_mirrors=self.desired.has_mirrors
+        )
 
     def look(self, members: Members) -> list[RunAgain | Halt]:
         """Note what has changed, and return what must happen outside of the lifecycles' own decisions."""

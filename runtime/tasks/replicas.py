@@ -9,7 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import TaskReport
-from consensus.model.task import DesiredState, TaskStatus
+from consensus.model.task import HOLDER, DesiredState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.supervision.containment import contained
@@ -46,7 +46,11 @@ class _Kept:
 
 
 class Replicas:
-    """Replicas with one container, which need no holder, are not known here, and cost nothing."""
+    """Replicas with one container, which need no holder, cost nothing here.
+
+    A fence must be in a network before a container starts in it. So a replica with one container gets a holder, too,
+    at its first start for which the operations ask for one, and keeps it.
+    """
 
     def __init__(
         self, nursery: trio.Nursery, lifecycles: Lifecycles, operations: Operations, reporter: StatusReporter
@@ -56,6 +60,8 @@ class Replicas:
         self._operations = operations
         self._reporter = reporter
         self._kept: dict[str, _Kept] = {}
+        # The replicas with volumes that have no holder.
+        self._single: dict[str, Desired] = {}
         self._changed: dict[str, None] = {}
         self._news = trio.Event()
         self._looked = trio.Event()
@@ -66,15 +72,27 @@ class Replicas:
         kept = self._kept.get(task_id)
         if isinstance(item, Desired):
             if kept is None:
-                if not needs_holder(item.spec):
+                if not needs_holder(item.spec) and self._lifecycles.get(labels.beside(task_id, HOLDER)) is None:
+                    if item.spec.volumes:
+                        self._single[task_id] = item
                     return
+                self._single.pop(task_id, None)
                 kept = self._kept[task_id] = _Kept(item)
             kept.replica.follow(item)
             self._feed_desired(kept)
-        elif kept is not None:
+        elif kept is None:
+            self._single.pop(task_id, None)
+        else:
             for name in kept.replica.specs:
                 if self._lifecycles.get(kept.replica.id_of(name)) is not None:
                     self._lifecycles.feed(kept.replica.id_of(name), item)
+            self.note_change(task_id)
+
+    def add_holder(self, task_id: str) -> None:
+        """Give a holder to a replica with volumes, unless it has one."""
+        if (desired := self._single.pop(task_id, None)) is not None:
+            kept = self._kept[task_id] = _Kept(desired)
+            self._feed_desired(kept)
             self.note_change(task_id)
 
     def _feed_desired(self, kept: _Kept) -> None:
@@ -151,6 +169,8 @@ class Replicas:
         Returns the operation, completed with the network to join; None if the container is no longer wanted; `Failed`
         if a container that must start before this one has failed for good.
         """
+        if isinstance(operation, Create | Start) and self._operations.fences.needs_holder(operation.spec):
+            self.add_holder(lifecycle.task_id)
         kept = self._kept.get(labels.replica_of(lifecycle.task_id))
         if kept is None or not isinstance(operation, Create | Start | Stop):
             return operation

@@ -21,6 +21,7 @@ directories  replaces a volume's directory atomically
 tree_copy    copies a directory that containers change, and brings the copy up to date
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
 attributes   extended attributes of files
+fence/       stops the traffic of a writer that has lost its lease
 backups/     scheduled backups
 pool/        the storage pool: volumes with snapshots and size limits
 mirrors/     copies of volumes on other nodes

@@ -35,6 +35,11 @@ _PROGRAMS = {
 """The ELF machine number and an endless loop around a system call, by architecture."""
 
 
+def has_program(machine: str) -> bool:
+    """Whether there is an image for an engine of this architecture."""
+    return architecture(machine) in _PROGRAMS
+
+
 def program(machine: str) -> bytes:
     """A static ELF program that waits until it is killed. InvalidSpec for an unknown architecture."""
     if machine not in _PROGRAMS:

@@ -334,6 +334,7 @@ def container_state(
         port_map={port: port for port in ports} if address else {},
         pid=state.pid or None,
         writes=frozenset(map(_source, filter(_writes, container.mounts or ()))),
+        reads=frozenset(_source(mount) for mount in container.mounts or () if mount.type != "tmpfs" and not mount.rw),
         network_of=_network_of(container.host_config),
         image_volumes=_image_volumes(container),
     )

@@ -6,7 +6,6 @@ accept a 1 without it, so only packets show the truth. All functions block: run 
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import json
 import os
@@ -17,13 +16,13 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from runtime.network import rtnetlink
+from runtime.network.namespaces import in_new_network
 from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
 from runtime.network.nft import match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Command, Family, Hook, Ruleset, remove_table, replace_table
@@ -39,7 +38,6 @@ _CONTROL_PORT = 1
 _DROPPING = {2: Hook("filter", "forward", -6), 3: Hook("nat", "postrouting", 79)}
 """The hook that drops the packets to each port: policies use the first one, networks the second."""
 _LONGEST_S, _RESEND_S = 10.0, 0.05
-_CLONE_NEWNET = 0x40000000
 # linux/rtnetlink.h, linux/if_link.h, linux/veth.h
 _NEW_LINK, _DELETE_LINK, _SET_LINK, _NEW_ADDRESS, _CREATE = 16, 17, 19, 20, 0x600
 _MTU, _MASTER, _LINK_INFO, _NAMESPACE, _KIND, _DATA, _PEER, _LOCAL = 4, 10, 18, 28, 1, 2, 1, 2
@@ -170,7 +168,7 @@ def _attach(bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup
             ]
 
         # The namespace must outlive the deletion of its link, which `cleanup` does after it has closed the sockets.
-        sockets = _in_new_namespace(partial(_holding, cleanup, set_up))
+        sockets = in_new_network(partial(_holding, cleanup, set_up))
     _request(outside, _SET_LINK, _link(name, is_up=True) + attribute(_MASTER, _native(master)))
     return sockets
 
@@ -178,17 +176,6 @@ def _attach(bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup
 def _holding(cleanup: ExitStack, work: Callable[[], T]) -> T:
     cleanup.enter_context(_open_netlink())
     return work()
-
-
-def _in_new_namespace(work: Callable[[], T]) -> T:
-    def enter() -> T:
-        if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
-            raise OSError(ctypes.get_errno(), f"no new network namespace: {os.strerror(ctypes.get_errno())}")
-        return work()
-
-    # unshare(2) moves the calling thread only, so it is called in a thread that ends afterwards.
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(enter).result()
 
 
 def _read_mtu(link: str) -> int:

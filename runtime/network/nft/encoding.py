@@ -54,7 +54,7 @@ def transaction(commands: Sequence[Command]) -> bytes | None:
     None if there are no commands, the batch is too large, or a command is not supported.
     """
     map_ids = count(1)
-    changes: list[_Change] = []
+    changes: list[Change] = []
     size = 0
     try:
         for command in commands:
@@ -67,15 +67,20 @@ def transaction(commands: Sequence[Command]) -> bytes | None:
         return None
     if not changes:
         return None
-    last_kind, last_flags, last_body = changes[-1]
-    changes[-1] = last_kind, last_flags | ACKNOWLEDGE, last_body
-    framed = [(_BATCH_BEGIN, 0, _batch_head()), *changes, (_BATCH_END, 0, _batch_head())]
-    packed = b"".join(message(kind, body, flags, number) for number, (kind, flags, body) in enumerate(framed, start=1))
+    packed = encode_batch(changes)
     return packed if len(packed) <= _MAX_BYTES else None
 
 
-_Change = tuple[int, int, bytes]
+Change = tuple[int, int, bytes]
 """The type, flags and body of a message."""
+
+
+def encode_batch(changes: Sequence[Change]) -> bytes:
+    """Encodes at least one change as a transaction, in which the kernel acknowledges the last one."""
+    *first, (last_kind, last_flags, last_body) = changes
+    last = last_kind, last_flags | ACKNOWLEDGE, last_body
+    framed = [(_BATCH_BEGIN, 0, _batch_head()), *first, last, (_BATCH_END, 0, _batch_head())]
+    return b"".join(message(kind, body, flags, number) for number, (kind, flags, body) in enumerate(framed, start=1))
 
 
 def request(kind: int, family: int = _ANY_FAMILY, *attributes: bytes) -> tuple[int, bytes]:
@@ -95,28 +100,28 @@ def _batch_head() -> bytes:
     return _FAMILY_HEADER.pack(_ANY_FAMILY, 0, _SUBSYSTEM)
 
 
-def _messages(command: Command, map_ids: Iterator[int]) -> Iterator[_Change]:
+def _messages(command: Command, map_ids: Iterator[int]) -> Iterator[Change]:
     ((verb, described),) = command.items()
     ((kind, fields),) = described.items()
     family, table = FAMILIES[fields["family"]], text(1, fields["table"])
     match verb, kind:
         case "add", "chain" if fields.keys() == {"family", "table", "name"}:
-            yield _change(_NEW_CHAIN, _CREATE, family, table, text(3, fields["name"]))
+            yield encode_change(_NEW_CHAIN, _CREATE, family, table, text(3, fields["name"]))
         case "delete", "chain":
-            yield _change(_DELETE_CHAIN, 0, family, table, text(3, fields["name"]))
+            yield encode_change(_DELETE_CHAIN, 0, family, table, text(3, fields["name"]))
         case "flush", "chain":
-            yield _change(_DELETE_RULE, 0, family, table, text(2, fields["name"]))
+            yield encode_change(_DELETE_RULE, 0, family, table, text(2, fields["name"]))
         case "add", "rule":
             yield from _rule(family, table, fields["chain"], fields["expr"], map_ids)
         case (("add" | "delete"), "element"):
             kind_and_flags = (_NEW_ELEMENTS, _CREATE) if verb == "add" else (_DELETE_ELEMENTS, 0)
             elements = _list(3, (_element(element) for element in fields["elem"]))
-            yield _change(*kind_and_flags, family, table, text(2, fields["name"]), elements)
+            yield encode_change(*kind_and_flags, family, table, text(2, fields["name"]), elements)
         case _:
             raise _Unsupported
 
 
-def _change(kind: int, flags: int, family: int, *attributes: bytes) -> _Change:
+def encode_change(kind: int, flags: int, family: int, *attributes: bytes) -> Change:
     kind, body = request(kind, family, *attributes)
     return kind, flags, body
 
@@ -162,7 +167,7 @@ def _padded(value: bytes) -> bytes:
 
 def _rule(
     family: int, table: bytes, chain: str, expressions: Sequence[Expression], map_ids: Iterator[int]
-) -> Iterator[_Change]:
+) -> Iterator[Change]:
     """Encodes the rule of a frontend's chain, which matches the protocol and replaces the destination.
 
     If the rule chooses between backends, a change that creates its map of backends comes first.
@@ -186,10 +191,10 @@ def _rule(
         else:
             raise _Unsupported
     rule = nested(4, *encoded)
-    yield _change(_NEW_RULE, _CREATE | _APPEND, family, table, text(2, chain), rule)
+    yield encode_change(_NEW_RULE, _CREATE | _APPEND, family, table, text(2, chain), rule)
 
 
-def _expression(name: str, *fields: bytes) -> bytes:
+def encode_expression(name: str, *fields: bytes) -> bytes:
     return nested(1, text(1, name), nested(2, *fields))
 
 
@@ -198,19 +203,19 @@ def _protocol_match(fields: Mapping[str, Any]) -> list[bytes]:
         raise _Unsupported
     protocol = bytes([_PROTOCOLS[fields["right"]]])
     return [
-        _expression("meta", number(2, _PROTOCOL_OF_PACKET), number(1, _FIRST)),
-        _expression("cmp", number(1, _FIRST), number(2, 0), nested(3, attribute(1, protocol))),
+        encode_expression("meta", number(2, _PROTOCOL_OF_PACKET), number(1, _FIRST)),
+        encode_expression("cmp", number(1, _FIRST), number(2, 0), nested(3, attribute(1, protocol))),
     ]
 
 
 def _immediate(register: int, value: bytes) -> bytes:
-    return _expression("immediate", number(1, register), nested(2, attribute(1, value)))
+    return encode_expression("immediate", number(1, register), nested(2, attribute(1, value)))
 
 
 def _nat(port_register: int | None, *flags: bytes) -> bytes:
     """Replaces the destination by the address in the first register, and by the port in `port_register` if given."""
     port = () if port_register is None else (number(5, port_register),)
-    return _expression("nat", number(1, _TARGET), number(2, FAMILIES["ip"]), number(3, _FIRST), *port, *flags)
+    return encode_expression("nat", number(1, _TARGET), number(2, FAMILIES["ip"]), number(3, _FIRST), *port, *flags)
 
 
 def _fixed_target(address: str, port: int) -> list[bytes]:
@@ -218,11 +223,9 @@ def _fixed_target(address: str, port: int) -> list[bytes]:
     return [*values, _nat(_SECOND, number(7, _PORT_GIVEN))]
 
 
-def _target_map(
-    family: int, table: bytes, map_id: int, targets: Sequence[Any], *, has_ports: bool
-) -> Iterator[_Change]:
+def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any], *, has_ports: bool) -> Iterator[Change]:
     name = text(2, _MAP)
-    yield _change(
+    yield encode_change(
         _NEW_SET,
         _CREATE,
         family,
@@ -238,7 +241,7 @@ def _target_map(
         attribute(13, _HOST_ORDER),
     )
     elements = _list(3, (_target(turn, target) for turn, target in targets))
-    yield _change(_NEW_ELEMENTS, _CREATE, family, table, name, number(4, map_id), elements)
+    yield encode_change(_NEW_ELEMENTS, _CREATE, family, table, name, number(4, map_id), elements)
 
 
 def _target(turn: int, target: Any) -> bytes:
@@ -249,7 +252,7 @@ def _target(turn: int, target: Any) -> bytes:
 def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
     """Replaces the destination by the one that the map has for this connection's turn."""
     lookup = text(1, _MAP), number(4, map_id), number(2, _FIRST), number(3, _FIRST)
-    return [*_turn(key), _expression("lookup", *lookup), _nat(_SECOND_WORD if has_ports else None)]
+    return [*_turn(key), encode_expression("lookup", *lookup), _nat(_SECOND_WORD if has_ports else None)]
 
 
 def _turn(key: Expression) -> list[bytes]:
@@ -257,10 +260,10 @@ def _turn(key: Expression) -> list[bytes]:
     ((name, fields),) = key.items()
     if name == "numgen" and fields["offset"] == 0:
         kind = {"inc": 0, "random": 1}[fields["mode"]]
-        return [_expression("numgen", number(1, _FIRST), number(2, fields["mod"]), number(3, kind), number(4, 0))]
+        return [encode_expression("numgen", number(1, _FIRST), number(2, fields["mod"]), number(3, kind), number(4, 0))]
     if name == "jhash" and fields["expr"] == {"payload": {"protocol": "ip", "field": "saddr"}}:
         source = number(1, _SECOND), number(2, _NETWORK_HEADER), number(3, _SOURCE_AT), number(4, _ADDRESS_BYTES)
         options = number(3, _ADDRESS_BYTES), number(4, fields["mod"]), number(5, fields["seed"]), number(6, 0)
         hash_ = number(1, _SECOND), number(2, _FIRST), *options, number(7, 0)
-        return [_expression("payload", *source), _expression("hash", *hash_)]
+        return [encode_expression("payload", *source), encode_expression("hash", *hash_)]
     raise _Unsupported

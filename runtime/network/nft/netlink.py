@@ -30,10 +30,20 @@ _FAMILY_NAMES = {int(family): name for name, family in FAMILIES.items()}
 def change(transaction: bytes) -> None:
     """Applies an encoded transaction as a whole, or not at all."""
     with _kernel() as kernel:
-        kernel.send(transaction)
-        # The kernel processes the transaction and queues its answers before `send` returns.
-        kernel.setblocking(False)
-        codes = [error_code(body) for data in _queued(kernel) for kind, body in messages(data) if kind == ERROR]
+        send_change(kernel, transaction)
+
+
+def open_socket() -> socket.socket:
+    """Opens a socket to the nftables of the calling thread's network namespace. Raises OSError."""
+    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
+
+
+def send_change(kernel: socket.socket, transaction: bytes) -> None:
+    """Does `change` through a socket of `open_socket`. Raises OSError, too."""
+    kernel.send(transaction)
+    # The kernel processes the transaction and queues its answers before `send` returns.
+    kernel.setblocking(False)
+    codes = [error_code(body) for data in _queued(kernel) for kind, body in messages(data) if kind == ERROR]
     if not codes or any(codes):
         reason = next((os.strerror(code) for code in codes if code), "no acknowledgement")
         raise NftError(f"the kernel did not change its rules: {reason}")
@@ -93,7 +103,7 @@ def counters(family: str, table: str) -> dict[str, int]:
 @contextmanager
 def _kernel() -> Iterator[socket.socket]:
     try:
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as kernel:
+        with open_socket() as kernel:
             yield kernel
     except OSError as error:
         raise NftError(f"the kernel's nftables are not available: {error.strerror}") from error

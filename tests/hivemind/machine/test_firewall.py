@@ -26,7 +26,7 @@ from hivemind.config import DaemonConfig
 from hivemind.machine.findings import Level
 from hivemind.machine.firewall import reading
 from hivemind.machine.firewall.rules import Packet, find_obstacles, parse_network
-from runtime.network.nft.bridge_probe import _in_new_namespace
+from runtime.network.namespaces import in_new_network
 from tests.runtime.network.conftest import own_network  # noqa: F401
 from tests.runtime.network.nft.kernel import _first_packet
 
@@ -99,7 +99,7 @@ def arrives():
             marker.settimeout(60)
             return marker
 
-        marker = _in_new_namespace(set_up)
+        marker = in_new_network(set_up)
         sh(f"ip address add {NODE}/24 dev eth0; ip link set eth0 up; ip route add default dev eth0")
         receivers = {protocol: open_raw(protocol) for protocol in ("tcp", "udp")}
 

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from runtime.network.nft.bridge_probe import _in_new_namespace
+from runtime.network.namespaces import in_new_network
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.ruleset import changes, replace_table
 from runtime.supervision.containment import current_part
@@ -98,7 +98,7 @@ class Wiring:
                 )
                 self._open_sockets(socket.AF_INET6, to_ipv6(address), stack)
 
-        _in_new_namespace(set_up)
+        in_new_network(set_up)
         link = f"dev h{number}"
         _run_ip(f"link set {link} up", f"route add {address} {link}", f"neighbour add {address} lladdr {mac} {link}")
         if self._ipv6:

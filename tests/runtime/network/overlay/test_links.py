@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.network import Encryption, OverlayMode
-from runtime.network.nft.bridge_probe import _in_new_namespace
+from runtime.network.namespaces import in_new_network
 from runtime.network.overlay import keys, netlink_writer, reconciler
 from runtime.network.overlay.changes import AddWireguard, ConfigureWireguard
 from runtime.network.overlay.kernel_state import WireguardFacts
@@ -127,7 +127,7 @@ def test_streams_and_long_datagrams_arrive(tmp_path, mtus, outer, ipv6, encrypti
 
         nodes = []
         for number, (plan, mtu) in enumerate(zip(plans, mtus, strict=True), 1):
-            nodes.append(_in_new_namespace(lambda args=(number, plan, mtu): start_node(*args)))
+            nodes.append(in_new_network(lambda args=(number, plan, mtu): start_node(*args)))
             sh(f"ip address add {pattern.format(number, 1)}/{bits} dev r{number} {nodad}; ip link set r{number} up")
         for one, other in zip(*nodes, strict=True):
             (exchange_streams if one.type == socket.SOCK_STREAM else exchange_datagrams)(one, other)

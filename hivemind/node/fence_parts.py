@@ -1,0 +1,42 @@
+"""Makes the keeper of the fences around replicas whose volumes fail over by themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from hivemind.node.core import NodeCore
+from runtime.engine.docker.engine import DockerEngine
+from runtime.engine.docker.holder import has_program
+from runtime.volumes.fence.keeper import FenceKeeper
+from runtime.volumes.fence.kernel import LinuxKernel
+from runtime.volumes.mirrors.services import LEASE, LeaseRequest
+from runtime.volumes.results import VolumeUnreachable
+
+
+def make_fence_keeper(core: NodeCore, caught_up: Callable[[], Awaitable[None]]) -> FenceKeeper:
+    async def ask_leader(request: LeaseRequest) -> dict[str, float]:
+        if (leader_id := core.raft.leader_id) is None:
+            raise VolumeUnreachable("the cluster has no leader now")
+        return await core.nodes.call(leader_id, LEASE, request)
+
+    return FenceKeeper(
+        node_id=core.node_id,
+        cluster_id=core.identity.cluster_id,
+        fsm=core.fsm,
+        proposer=core.proposer,
+        engine=core.engine,
+        kernel=LinuxKernel(),
+        ask=ask_leader,
+        caught_up=caught_up,
+        obstacle=_find_obstacle(core),
+    )
+
+
+def _find_obstacle(core: NodeCore) -> str:
+    if not isinstance(core.engine, DockerEngine):
+        return "the replicas of the process engine have the host's network"
+    if not core.engine_is_local:
+        return "the container engine runs on another machine"
+    if not has_program(core.facts.architecture):
+        return f"fences need an engine on amd64 or arm64, not on {core.facts.architecture}"
+    return ""

@@ -1,0 +1,371 @@
+"""Renews the leases of this node's fenced replicas, tells the cluster about the fences, and holds starts back."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Protocol
+
+import structlog
+import trio
+
+from consensus.commands import ExtendLease, ReportFence
+from consensus.log.errors import ConsensusError
+from consensus.model.app_spec import AppSpec
+from consensus.model.task import HOLDER
+from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, VolumeGroup
+from consensus.outcomes import Refusal
+from consensus.queries.volume_groups import explain_unfenceable, find_group
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime import labels
+from runtime.engine.base import ContainerState, Engine
+from runtime.engine.errors import EngineError
+from runtime.network.overlay.attachment import NetworkNotReady
+from runtime.supervision.restarts import keep_running
+from runtime.tasks.fences import Fences
+from runtime.volumes.fence.interface import FenceError, Kernel
+from runtime.volumes.fence.networks import Networks
+from runtime.volumes.fence.plan import FencePlan, expects_fence
+from runtime.volumes.mirrors.services import LeaseRequest
+from runtime.volumes.results import VolumeError
+
+log = structlog.get_logger()
+
+_RETRY_S = 0.2
+_ASK_TIMEOUT_S = 3.0
+_LIST_TIMEOUT_S = 10.0
+_EXTEND_TIMEOUT_S = 5.0
+_CHECK_AGAIN_S = 60.0
+_LASTING_S = 2.0
+"""A container that has just exited cannot be fenced either, so only a problem that lasts this long is reported."""
+_SETTLE_S = 5.0
+"""After a pause, connections need some time to send again what was dropped."""
+_SEARCHES = 3
+"""How often an earlier daemon's fences are looked for while that fails for some container."""
+
+
+class Replicas(Protocol):
+    """The agent."""
+
+    @property
+    def running(self) -> Mapping[str, ContainerState]: ...
+
+    def note_fence(self, task_id: str, *, is_closed: bool) -> None: ...
+
+
+class FenceKeeper(Fences):
+    """Keeps the fences of one node. It does nothing on a node without volumes in its pool.
+
+    Args:
+        ask: sends a request for leases to the leader, and raises VolumeError.
+        caught_up: returns once the replica has caught up with a leader since the daemon's start.
+        obstacle: why this node's engine allows no fences; "" if it does.
+    """
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        cluster_id: str,
+        fsm: StateMachine,
+        proposer: Proposer,
+        engine: Engine,
+        kernel: Kernel,
+        ask: Callable[[LeaseRequest], Awaitable[Mapping[str, float]]],
+        caught_up: Callable[[], Awaitable[None]],
+        obstacle: str = "",
+    ) -> None:
+        self._node_id = node_id
+        self._own = labels.own_labels(cluster_id, node_id)
+        self._fsm = fsm
+        self._proposer = proposer
+        self._engine = engine
+        self._kernel = kernel
+        self._ask = ask
+        self._caught_up = caught_up
+        self._obstacle = obstacle
+        self._check_at_s = float("inf") if obstacle else float("-inf")
+        self._searches = 0 if obstacle else _SEARCHES
+        self._networks = Networks(kernel)
+        self._replicas: Replicas | None = None
+        self._containers: Sequence[ContainerState] = ()
+        self._surveying, self._changing = trio.Lock(), trio.Lock()
+        self._found = trio.Event()
+        self._is_current = self._is_stopping = False
+        self._length_s = LEASE_S
+        self._closed: set[str] = set()
+        # By container, the volumes of the starts under way.
+        self._starts: dict[str, frozenset[str]] = {}
+        self._unfenced_starts: dict[str, frozenset[str]] = {}
+        # The volumes of containers that the survey under way may miss.
+        self._missed: set[str] | None = None
+        # The groups that a report of this daemon has armed, or may yet arm.
+        self._confirmed: set[str] = set()
+        self._problems_since_s: dict[str, float] = {}
+
+    def _make_plan(self) -> FencePlan:
+        return FencePlan(self._fsm.state, self._node_id, is_current=self._is_current)
+
+    async def run(self, replicas: Replicas) -> None:
+        """Run until cancelled. The fences stay, and close when their leases end."""
+        self._replicas = replicas
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(keep_running, "leases", self._keep_renewing)
+                nursery.start_soon(keep_running, "fences", self._keep_following)
+                await self._caught_up()
+                self._is_current = True
+        finally:
+            with trio.CancelScope(shield=True):
+                async with self._changing:
+                    self._searches = _SEARCHES if self._networks.by_number else self._searches
+                    self._networks.release()
+
+    # -- leases
+
+    async def _keep_renewing(self) -> None:
+        while True:
+            while not (self._networks.by_number or self._closed):
+                await self._found.wait()
+                self._found = trio.Event()
+            began_at_s = trio.current_time()
+            is_answered = await self._renew()
+            await trio.sleep_until(began_at_s + (RENEW_S if is_answered else _RETRY_S))
+
+    async def _renew(self) -> bool:
+        """Renew all leases once, and return whether the leader has answered."""
+        self._show()
+        grants = None
+        async with self._changing:
+            renewal = await trio.to_thread.run_sync(self._networks.begin, self._length_s, trio.current_time())
+            needed = {name for network in self._networks.by_number.values() for name in network.needed}
+            copies = {name: volume for name, volume in self._make_plan().copies.items() if name in needed}
+            with trio.move_on_after(_ASK_TIMEOUT_S):
+                try:
+                    grants = await self._ask(LeaseRequest(self._node_id, copies)) if copies else {}
+                except VolumeError as error:
+                    log.debug("lease_not_renewed", reason=str(error))
+            armed = self._make_plan().armed
+            await trio.to_thread.run_sync(self._networks.finish, renewal, grants or {}, armed, trio.current_time())
+        self._show()
+        return grants is not None
+
+    def _show(self) -> None:
+        now_s, before = trio.current_time(), self._closed
+        self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_closed(now_s)}
+        for task_id in sorted(self._closed - before):
+            log.warning("replica_fenced", task=task_id, reason="the leader has not renewed the lease on its volumes")
+        for task_id in sorted(before - self._closed):
+            log.info("replica_no_longer_fenced", task=task_id)
+        for task_id in before | self._closed:
+            if self._replicas is not None:
+                self._replicas.note_fence(task_id, is_closed=task_id in self._closed)
+
+    def was_closed(self, task_id: str, since_s: float) -> bool:
+        task_id, now_s = labels.replica_of(task_id), trio.current_time()
+        networks = (each for each in self._networks.by_number.values() if each.task_id == task_id)
+        return any(each.is_closed(now_s) or each.reopened_at_s + _SETTLE_S >= since_s for each in networks)
+
+    async def extend(self, length_s: float) -> None:
+        """Get leases of `length_s`, because the daemon is about to restart. The next daemon shortens them."""
+        length_s = min(length_s, LONGEST_LEASE_S)
+        if not self._networks.by_number or length_s <= LEASE_S:
+            return
+        self._is_stopping, reason = True, "the leader did not grant it in time"
+        with trio.move_on_after(_EXTEND_TIMEOUT_S):
+            try:
+                outcome = (await self._proposer.propose(ExtendLease(node_id=self._node_id, seconds=length_s))).outcome
+            except ConsensusError as error:
+                reason = str(error)
+            else:
+                if not isinstance(outcome, Refusal):
+                    self._length_s = length_s
+                    while not await self._renew():  # noqa: ASYNC110
+                        await trio.sleep(_RETRY_S)
+                    return
+                reason = outcome.message
+        log.warning("lease_not_extended", reason=reason)
+
+    # -- the state and the containers
+
+    async def _keep_following(self) -> None:
+        surveyed: object = None
+        while True:
+            state, plan = self._fsm.state, self._make_plan()
+            is_needed = bool(plan.groups or self._networks.by_number or (self._searches and plan.copies))
+            if is_needed:
+                summary = plan.fenced, plan.released, self._list_watched(plan)
+                if summary != surveyed or self._searches or self._networks.failures or self._has_news(plan):
+                    surveyed = summary if await self._survey_and_report(plan) else None
+            else:
+                self._containers = ()
+                self._confirmed.clear()
+                self._problems_since_s.clear()
+            with trio.move_on_after(RENEW_S if is_needed else float("inf")):
+                while self._fsm.state.volume_groups is state.volume_groups and (
+                    self._fsm.state.live_copies is state.live_copies
+                ):
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    def _list_watched(self, plan: FencePlan) -> set[tuple[str, int | None]]:
+        """Return the engine's ids and the pids of the running containers that have or need a fence."""
+        known = {network.task_id for network in self._networks.by_number.values()}
+        return {
+            (container.engine_id, container.pid)
+            for task_id, container in ({} if self._replicas is None else self._replicas.running).items()
+            if labels.replica_of(task_id) in known or not plan.fenced.isdisjoint(container.writes | container.reads)
+        }
+
+    def _has_news(self, plan: FencePlan) -> bool:
+        """Return whether a group may have another state than the cluster knows."""
+        if plan.groups and trio.current_time() >= self._check_at_s:
+            return True
+        for group in plan.groups:
+            problem = self._find_problem(plan, group)
+            if group.failover is None and (
+                problem != group.unfenced or (not problem and (group.fence != "armed" or group.long_lease_s))
+            ):
+                return True
+        return bool(self._problems_since_s)
+
+    def _find_problem(self, plan: FencePlan, group: VolumeGroup) -> str:
+        volumes = plan.select_fenced(group.volumes)
+        return self._obstacle or plan.explain_group(group) or self._networks.find_problem(volumes)
+
+    async def _survey(self) -> bool:
+        """Find the networks that need fences. Return False if the engine did not list its containers."""
+        async with self._surveying:
+            if self._make_plan().groups and trio.current_time() >= self._check_at_s:
+                await self._check_kernel()
+            if self._obstacle and not (self._searches or self._networks.by_number):
+                return True
+            is_listed = await self._list_containers()
+            async with self._changing:
+                plan, starting = self._make_plan(), dict[str, frozenset[str]]()
+                for task_id, volumes in self._starts.items():
+                    replica = labels.replica_of(task_id)
+                    starting[replica] = starting.get(replica, frozenset()) | plan.select_fenced(volumes)
+                follow = partial(self._networks.follow, searches=bool(self._searches))
+                await trio.to_thread.run_sync(follow, plan, self._containers, starting, trio.current_time())
+            if is_listed and self._searches:
+                self._searches = self._searches - 1 if self._networks.failures else 0
+            self._found.set()
+            return is_listed
+
+    async def _check_kernel(self) -> None:
+        try:
+            await trio.to_thread.run_sync(self._kernel.check)
+        except FenceError as error:
+            self._obstacle, self._check_at_s = str(error), trio.current_time() + _CHECK_AGAIN_S
+        else:
+            self._obstacle, self._check_at_s = "", float("inf")
+
+    async def _list_containers(self) -> bool:
+        seen = () if self._replicas is None else self._replicas.running.values()
+        with trio.move_on_after(_LIST_TIMEOUT_S):
+            try:
+                self._containers = await self._engine.list(self._own, seen=seen)
+            except EngineError as error:
+                log.debug("fences_not_surveyed", reason=str(error))
+            else:
+                return True
+        return False
+
+    # -- reports
+
+    async def _survey_and_report(self, plan: FencePlan) -> bool:
+        """Do `_survey`, and report on the groups of `plan`. Starts that begin from now on see these groups, too."""
+        self._missed = missed = set[str]().union(*self._unfenced_starts.values())
+        try:
+            is_listed = await self._survey()
+            if any(each.needed != each.enforced or each.lease_s is None for each in self._networks.by_number.values()):
+                await self._renew()
+            ids = {group.id for group in plan.groups}
+            self._confirmed &= ids
+            self._problems_since_s = {key: since_s for key, since_s in self._problems_since_s.items() if key in ids}
+            for group in plan.groups:
+                is_due = self._is_current and not self._is_stopping and group.failover is None
+                if is_due and group == self._fsm.state.volume_groups.get(group.id):
+                    await self._report(plan, group, is_complete=is_listed and missed.isdisjoint(group.keys))
+        finally:
+            self._missed = None
+        return is_listed
+
+    async def _report(self, plan: FencePlan, group: VolumeGroup, *, is_complete: bool) -> None:
+        """Report a change of the group's fence. `is_complete`: whether all its running containers are known."""
+        now_s, problem = trio.current_time(), self._find_problem(plan, group)
+        if problem and problem != group.unfenced:
+            if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _LASTING_S:
+                log.warning("fence_not_armed", volumes=group.volumes, reason=problem)
+                if await self._propose(ReportFence(group=group.id, epoch=group.epoch, problem=problem)):
+                    self._confirmed.discard(group.id)
+            return
+        self._problems_since_s.pop(group.id, None)
+        is_news = group.fence != "armed" or group.long_lease_s
+        if is_news and not problem and is_complete and self._networks.enforces(plan.select_fenced(group.keys), LEASE_S):
+            self._confirmed.add(group.id)
+            await self._propose(ReportFence(group=group.id, epoch=group.epoch, extended_at=group.extended_at))
+
+    async def _propose(self, report: ReportFence) -> bool:
+        """Return whether the cluster has accepted the report. If not, the next survey repeats it."""
+        try:
+            return not isinstance((await self._proposer.propose(report)).outcome, Refusal)
+        except ConsensusError as error:
+            log.info("fence_not_reported", reason=str(error))
+            return False
+
+    # -- starts
+
+    def needs_holder(self, spec: AppSpec) -> bool:
+        is_expected = any(expects_fence(self._fsm.state, mount.name) for mount in spec.all_volumes)
+        return is_expected and not self._obstacle and not explain_unfenceable(spec)
+
+    @asynccontextmanager
+    async def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
+        replica, volumes = labels.replica_of(task_id), frozenset(mount.name for mount in spec.all_volumes)
+        if labels.name_beside(task_id) == HOLDER and replica in map(labels.replica_of, self._starts):
+            raise NetworkNotReady("waits for a container that was let into the previous network")
+        if not volumes:
+            yield
+            return
+        try:
+            self._starts[task_id] = volumes
+            if not await self._admit(engine_id, spec, volumes):
+                del self._starts[task_id]
+                self._unfenced_starts[task_id] = volumes
+                if self._missed is not None:
+                    self._missed |= volumes
+            yield
+        finally:
+            self._starts.pop(task_id, None)
+            self._unfenced_starts.pop(task_id, None)
+
+    async def _admit(self, engine_id: str, spec: AppSpec, volumes: frozenset[str]) -> bool:
+        """Return whether the container starts behind an open fence. Raises NetworkNotReady if it must, but cannot."""
+        if not self._list_groups(volumes):
+            return False
+        problem = self._obstacle or (f"the replica {reason}" if (reason := explain_unfenceable(spec)) else "")
+        if not problem:
+            if not self._make_plan().select_fenced(volumes):
+                return False
+            holder = (await self._engine.inspect(engine_id)).network_of
+            if holder is None:
+                raise NetworkNotReady("waits for a network with a fence")
+            await self._survey()
+            await self._renew()
+            needed = self._make_plan().select_fenced(volumes)
+            network = next((each for each in self._networks.by_number.values() if holder in each.engine_ids), None)
+            if network is not None and needed <= network.enforced and not network.is_closed(trio.current_time()):
+                return True
+            problem = self._obstacle or self._networks.find_problem(needed)
+            if not problem:
+                raise NetworkNotReady("waits for the leader's lease on its volumes")
+        if any(not group.unfenced or group.id in self._confirmed for group in self._list_groups(volumes)):
+            raise NetworkNotReady(f"waits until its volumes no longer fail over by themselves: {problem}")
+        return False
+
+    def _list_groups(self, volumes: frozenset[str]) -> list[VolumeGroup]:
+        groups = (find_group(self._fsm.state, name) for name in volumes)
+        return [group for group in groups if group is not None and group.fence != "off"]

@@ -1,0 +1,110 @@
+"""Implements the fences with nftables in the containers' network namespaces."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from runtime.engine.base import ContainerState
+from runtime.network.namespaces import in_network_of, in_new_network
+from runtime.network.netlink_dump import dump_through
+from runtime.network.nft import netlink
+from runtime.network.nft.errors import NftError
+from runtime.volumes.fence import rules
+from runtime.volumes.fence.interface import Enforced, FenceError, Timer
+
+_THREAD = Path("/proc/thread-self")
+_NUMBERS = 2**32
+
+
+class NftFence:
+    """A `Fence`. `kernel` is a socket to the nftables of its namespace, which exists for as long as the socket does."""
+
+    def __init__(self, kernel: socket.socket) -> None:
+        self._kernel = kernel
+        # A timer with the number of an earlier daemon's last one would be taken for it.
+        self._number = secrets.randbelow(_NUMBERS)
+
+    def read(self) -> Enforced:
+        with _translated():
+            ends_at_s = rules.decode_end(dump_through(self._kernel, *rules.GET_RULES))
+            return Enforced(self._read_volumes(), max(0.0, ends_at_s - time.time()))
+
+    def start_timer(self, length_s: float) -> Timer:
+        self._number = (self._number + 1) % _NUMBERS
+        timer = Timer(self._number, time.time() + length_s)
+        with _translated():
+            netlink.send_change(self._kernel, rules.encode_timer(timer, length_s))
+        return timer
+
+    def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
+        with _translated():
+            netlink.send_change(self._kernel, rules.encode_fence(volumes, timer, self._read_volumes()))
+
+    def lift(self) -> None:
+        with _translated():
+            netlink.send_change(self._kernel, rules.encode_removal())
+
+    def release(self) -> None:
+        self._kernel.close()
+
+    def _read_volumes(self) -> frozenset[str]:
+        return rules.decode_volumes(dump_through(self._kernel, *rules.GET_CHAINS))
+
+
+class LinuxKernel:
+    """A `Kernel`."""
+
+    def check(self) -> None:
+        with _translated(), closing(in_new_network(netlink.open_socket)) as kernel:
+            fence = NftFence(kernel)
+            fence.enforce(frozenset({"check"}), fence.start_timer(1.0))
+
+    def locate(self, container: ContainerState) -> int:
+        process = Path(f"/proc/{container.pid}")
+        unseen = FenceError(f"the daemon does not see the process of {container.name}")
+        try:
+            with _translated(FileNotFoundError, ProcessLookupError):
+                network = _identify_network(process)
+                parent = (process / "stat").read_bytes().rpartition(b")")[2].split()[1].decode()
+                # The pid may be of another machine or pid namespace, or may have been given to another process.
+                if container.engine_id.encode() not in (process / "cgroup").read_bytes():
+                    raise unseen
+                if network in (_identify_network(_THREAD), _identify_network(Path("/proc", parent))):
+                    raise FenceError(f"{container.name} has the host's network")
+        except (FileNotFoundError, ProcessLookupError) as error:
+            raise unseen from error
+        return network
+
+    def open(self, container: ContainerState, network: int) -> NftFence:
+        def open_socket() -> socket.socket:
+            if _identify_network(_THREAD) != network:
+                raise ProcessLookupError(0, "the container has ended")
+            return netlink.open_socket()
+
+        assert container.pid is not None
+        with _translated():
+            return NftFence(in_network_of(container.pid, open_socket))
+
+
+def _identify_network(process: Path) -> int:
+    return os.stat(process / "ns/net").st_ino
+
+
+@contextmanager
+def _translated(*unchanged: type[OSError]) -> Iterator[None]:
+    try:
+        yield
+    except unchanged:
+        raise
+    except PermissionError as error:
+        raise FenceError("the daemon may not enter the networks of containers: it must run as root") from error
+    except OSError as error:
+        raise FenceError(f"the kernel's nftables are not available: {error.strerror}") from error
+    except NftError as error:
+        raise FenceError(f"{error}; fences need nftables, and Linux 5.4 or later") from error

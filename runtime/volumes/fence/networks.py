@@ -1,0 +1,208 @@
+"""Finds the networks that need fences, and takes the steps of a renewal.
+
+Nothing here has an effect or reads a clock but through the `Kernel`, so it can run in a simulation. The methods block,
+and must be called one at a time. Times are those of any monotonic clock.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.task import HOLDER
+from consensus.model.volume_copy import is_pooled
+from runtime import labels
+from runtime.engine.base import ContainerState
+from runtime.volumes.fence.interface import Fence, FenceError, Kernel, Timer
+from runtime.volumes.fence.plan import FencePlan, is_granted
+from runtime.volumes.uses import ALIVE
+
+
+class Network(Struct, frozen=True, kw_only=True):
+    """The network of a replica, and its fence.
+
+    Attributes:
+        engine_ids: the containers that run in it.
+        needed: the engine's names of the volumes that it needs a lease on; `enforced` are those of its fence.
+        open_until_s: the end of its lease.
+        reopened_at_s: when a lease last ended a pause of its traffic.
+        lease_s: the length of the lease that this daemon has last written; None while the fence is an earlier one's.
+        problem: why the last step of a renewal failed.
+    """
+
+    fence: Fence
+    task_id: str
+    engine_ids: frozenset[str] = frozenset()
+    needed: frozenset[str] = frozenset()
+    enforced: frozenset[str]
+    open_until_s: float
+    reopened_at_s: float = -math.inf
+    lease_s: float | None = None
+    problem: str = ""
+
+    def is_closed(self, now_s: float) -> bool:
+        return bool(self.enforced) and now_s >= self.open_until_s
+
+
+class Renewal(Struct, frozen=True):
+    """Timers of `length_s` that were started after `began_at_s`, by network."""
+
+    began_at_s: float
+    length_s: float
+    timers: Mapping[int, Timer]
+
+
+class Failure(Struct, frozen=True):
+    """Why a replica's network was not found or its fence not lifted. `needed`: as in `Network`."""
+
+    needed: frozenset[str]
+    problem: str
+
+
+class Networks:
+    """The networks of one node. The attributes are replaced as a whole, so other threads may read them.
+
+    Attributes:
+        by_number: the networks that have or need a fence.
+        failures: those of the last `follow`, by task id.
+    """
+
+    def __init__(self, kernel: Kernel) -> None:
+        self._kernel = kernel
+        self.by_number: Mapping[int, Network] = {}
+        self.failures: Mapping[str, Failure] = {}
+
+    def follow(
+        self,
+        plan: FencePlan,
+        containers: Iterable[ContainerState],
+        starting: Mapping[str, frozenset[str]],
+        now_s: float,
+        *,
+        searches: bool,
+    ) -> None:
+        """Find out what each network needs, and lift the fences that need nothing. New ones come with a renewal.
+
+        Args:
+            containers: all of this node.
+            starting: by task id, the fenced volumes of containers that are about to start.
+            searches: also look for fences that the plan does not explain, which an earlier daemon has left.
+        """
+        replicas: dict[str, list[ContainerState]] = {}
+        for container in containers:
+            if container.status in ALIVE and labels.TASK in container.labels:
+                replicas.setdefault(labels.replica_of(container.labels[labels.TASK]), []).append(container)
+        known_tasks = {network.task_id for network in self.by_number.values()}
+        opened, found, failures = dict(self.by_number), dict[int, Network](), dict[str, Failure]()
+        for task_id, members in replicas.items():
+            mounted = frozenset[str]().union(*(each.writes | each.reads for each in members))
+            planned = plan.select_for_task(task_id) | starting.get(task_id, frozenset())
+            needed = plan.choose(enforced=frozenset(), mounted=mounted, planned=planned)
+            if not (needed or task_id in known_tasks or (searches and _may_have_fence(members, mounted))):
+                continue
+            for container in members:
+                try:
+                    number = self._open(container, task_id, opened, now_s)
+                    network = found.get(number) or replace(opened[number], engine_ids=frozenset())
+                    found[number] = replace(network, engine_ids=network.engine_ids | {container.engine_id})
+                except FenceError as error:
+                    failures[task_id] = Failure(needed, str(error))
+            for number, network in opened.items():
+                # After a failure, it is not known which networks are gone.
+                if network.task_id == task_id and (number in found or task_id in failures):
+                    network = found.get(number) or replace(network, engine_ids=frozenset())
+                    chosen = plan.choose(enforced=network.enforced, mounted=mounted, planned=planned)
+                    found[number] = replace(network, needed=chosen)
+        for number, network in list(found.items()):
+            try:
+                if not network.needed:
+                    if network.enforced:
+                        network.fence.lift()
+                    del found[number]
+            except FenceError as error:
+                failures[network.task_id] = Failure(frozenset(), str(error))
+        self.by_number, self.failures = found, failures
+        for number in opened.keys() - found.keys():
+            opened[number].fence.release()
+
+    def _open(self, container: ContainerState, task_id: str, opened: dict[int, Network], now_s: float) -> int:
+        """Return the number of the container's network, which is in `opened` afterwards."""
+        number = self._kernel.locate(container)
+        if number not in opened:
+            fence = self._kernel.open(container, number)
+            try:
+                enforced = fence.read()
+            except FenceError:
+                fence.release()
+                raise
+            until_s = now_s + enforced.rest_s
+            opened[number] = Network(fence=fence, task_id=task_id, enforced=enforced.volumes, open_until_s=until_s)
+        return number
+
+    def begin(self, length_s: float, now_s: float) -> Renewal:
+        """Start a timer in each network. The leader must be asked only after this has returned."""
+        timers, networks = {}, dict(self.by_number)
+        for number, network in self.by_number.items():
+            try:
+                if network.needed:
+                    timers[number] = network.fence.start_timer(length_s)
+            except FenceError as error:
+                networks[number] = replace(network, problem=str(error))
+        self.by_number = networks
+        return Renewal(now_s, length_s, timers)
+
+    def finish(self, renewal: Renewal, grants: Mapping[str, float], armed: frozenset[str], now_s: float) -> None:
+        """Let the networks that the leader's answer covers follow their new timers. Without one, `grants` is empty.
+
+        The others keep the rest of their leases. One that has no fence yet is closed only for the sake of `armed`
+        volumes, so that arming does not pause its traffic.
+        """
+        networks = dict(self.by_number)
+        for number, timer in renewal.timers.items():
+            network = networks[number]
+            if is_granted(network.needed, grants, renewal.length_s):
+                chosen, until_s = timer, renewal.began_at_s + renewal.length_s
+            elif not armed.isdisjoint(network.needed - network.enforced):
+                chosen, until_s = None, now_s
+            else:
+                continue
+            try:
+                network.fence.enforce(network.needed, chosen)
+            except FenceError as error:
+                networks[number] = replace(network, problem=str(error))
+                continue
+            networks[number] = replace(
+                network,
+                enforced=network.needed,
+                open_until_s=until_s,
+                reopened_at_s=now_s if network.is_closed(now_s) else network.reopened_at_s,
+                lease_s=0.0 if chosen is None else renewal.length_s,
+                problem="",
+            )
+        self.by_number = networks
+
+    def find_problem(self, volumes: frozenset[str]) -> str:
+        """Return why a replica with one of these volumes cannot be fenced; "" if none is known."""
+        known: list[Failure | Network] = [*self.failures.values(), *self.by_number.values()]
+        return next((each.problem for each in known if each.problem and each.needed & volumes), "")
+
+    def enforces(self, volumes: frozenset[str], longest_s: float) -> bool:
+        """Return whether all replicas with one of these volumes have fences with leases of at most `longest_s`."""
+        networks = (each for each in self.by_number.values() if each.needed & volumes)
+        return not self.find_problem(volumes) and all(
+            each.needed == each.enforced and each.lease_s is not None and each.lease_s <= longest_s for each in networks
+        )
+
+    def release(self) -> None:
+        """Forget all networks. Their fences stay."""
+        networks, self.by_number, self.failures = self.by_number, {}, {}
+        for network in networks.values():
+            network.fence.release()
+
+
+def _may_have_fence(members: Iterable[ContainerState], mounted: Iterable[str]) -> bool:
+    names = (labels.name_beside(each.labels[labels.TASK]) for each in members)
+    return HOLDER in names or any(map(is_pooled, mounted))

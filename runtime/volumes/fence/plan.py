@@ -1,0 +1,94 @@
+"""Decides which volumes a replica's network needs a lease on. Pure.
+
+Volumes are given by the engine's names of their copies, since a lease is for one copy and not for its successors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from consensus.model.namespace import short
+from consensus.model.volume_copy import is_pooled
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import explain_unfenceable, find_group, is_in_pool, list_group_tasks
+from consensus.store.state import State
+
+
+class FencePlan:
+    """What one state asks of a node.
+
+    Args:
+        is_current: whether the replica has caught up with a leader since the daemon's start. Before that, it may be
+            older than the fences in the kernel.
+
+    Attributes:
+        groups: the node's groups with a fence.
+        copies: the volume of each live copy in the node's pool.
+        fenced: those of `copies` that need a lease.
+        armed: those of `fenced` that must not serve without one even for a moment.
+        released: those of `copies` that are known to need none.
+    """
+
+    def __init__(self, state: State, node_id: str, *, is_current: bool) -> None:
+        self._state = state
+        self._node_id = node_id
+        self._is_current = is_current
+        self.groups = [each for each in state.volume_groups.values() if each.writer == node_id and each.fence != "off"]
+        here = (copy for copy in state.live_copies.values() if copy.node_id == node_id)
+        self.copies = {copy.engine_name: copy.volume for copy in here if is_pooled(copy.engine_name)}
+        groups = {name: group for name, volume in self.copies.items() if (group := find_group(state, volume))}
+        self.fenced = frozenset(name for name, group in groups.items() if group.fence != "off")
+        self.armed = frozenset(name for name, group in groups.items() if group.fence == "armed" and is_current)
+        failing = {name for name, group in groups.items() if group.failover is not None}
+        self.released = frozenset(self.copies.keys() - self.fenced - failing if is_current else ())
+
+    def select_fenced(self, volumes: Iterable[str]) -> frozenset[str]:
+        """Return the copies that need a lease, for volumes by their names in the cluster."""
+        copies = (find_live_copy(self._state, name, self._node_id) for name in volumes)
+        return self.fenced.intersection(copy.engine_name for copy in copies if copy is not None)
+
+    def select_for_task(self, task_id: str) -> frozenset[str]:
+        """Return the copies that need a lease among those that any container of a task is to mount."""
+        task = self._state.tasks.get(task_id)
+        if task is None or not self.fenced:
+            return frozenset()
+        return self.select_fenced(mount.name for mount in self._state.resolve_spec(task).all_volumes)
+
+    def choose(self, *, enforced: frozenset[str], mounted: frozenset[str], planned: frozenset[str]) -> frozenset[str]:
+        """Return the copies that a network needs a lease on.
+
+        A copy that the state does not know stays among them, and never gets a lease: another node has taken over.
+
+        Args:
+            enforced: those that its fence has now.
+            mounted: all that its running containers mount.
+            planned: the fenced ones that its containers are to mount.
+        """
+        kept = enforced - self.released
+        if planned and self._is_current:
+            # A holder outlives the container that had the volume's data from before a restore.
+            kept &= mounted | self.fenced
+        return kept | planned | (mounted & self.fenced)
+
+    def explain_group(self, group: VolumeGroup) -> str:
+        """Return why the state rules out that a group is armed; "" if it does not."""
+        if outside := [name for name in group.volumes if not is_in_pool(self._state, name)]:
+            return f"volume {short(outside[0])!r} is not in the storage pool yet"
+        for task in list_group_tasks(self._state, group):
+            if not task.ended and (reason := explain_unfenceable(self._state.resolve_spec(task))):
+                return f"{task.id} {reason}"
+        return ""
+
+
+def expects_fence(state: State, volume: str) -> bool:
+    """Return whether a volume has a fence, or its policy asks for one that the leader has not ordered yet."""
+    group, policy = find_group(state, volume), state.volume_policies.get(volume)
+    if group is not None:
+        return group.fence != "off"
+    return policy is not None and policy.copies > 1 and policy.failover == "auto"
+
+
+def is_granted(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:
+    """Return whether the leader's answer covers a timer of `length_s` that was started before the request."""
+    return all(grants.get(name, 0.0) >= length_s for name in needed)

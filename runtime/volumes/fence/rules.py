@@ -1,0 +1,138 @@
+"""Encodes a fence as netlink messages to nftables, and decodes it (linux/netfilter/nf_tables.h). Pure.
+
+The table is in the replica's own network namespace. So it needs no addresses, covers every path, ends with the
+namespace, and no firewall of the host can flush it. In the words of nft:
+
+    table inet hivemind_fence {
+        set timers { type mark; flags timeout; elements = { 7 timeout 10s, 8 timeout 10s } }
+        chain volume.ENGINE-NAME { }
+        chain inbound {
+            type filter hook prerouting priority -450; policy drop;
+            iif lo accept
+            meta time < END meta mark & 0 | 8 @timers accept
+        }
+        chain outbound { the same, for postrouting and oif }
+    }
+
+A lease ends by the first of two clocks. The element's timeout ignores a wall clock that is set back, and the wall clock
+also counts the time in which the machine was suspended.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+
+from runtime.network.netlink_messages import NESTED, attribute, attributes, nested
+from runtime.network.nft.encoding import Change, encode_batch, encode_change, encode_expression, number, request, text
+from runtime.volumes.fence.interface import Timer
+
+TABLE = "hivemind_fence"
+_TIMERS, _VOLUME = "timers", "volume."
+_INET = 1
+_FAMILY_HEADER_BYTES = 4
+_NEW_TABLE, _DELETE_TABLE, _NEW_CHAIN, _GET_CHAIN, _DELETE_CHAIN = 0, 2, 3, 4, 5
+_NEW_RULE, _GET_RULE, _DELETE_RULE, _NEW_SET, _NEW_ELEMENTS = 6, 7, 8, 9, 12
+_EXCLUSIVE, _CREATE, _APPEND = 0x200, 0x400, 0x800
+_HAS_TIMEOUTS, _MARK_TYPE = 0x10, 19
+_MARK, _INPUT_LINK, _OUTPUT_LINK, _TIME_NS = 3, 4, 5, 30
+"""Keys of the expression `meta`."""
+_CHAINS = (("inbound", 0, _INPUT_LINK), ("outbound", 4, _OUTPUT_LINK))
+"""The name, the hook, and the key of the link at that hook."""
+_PRIORITY = -450
+_LOOPBACK = 1
+_DROP, _ACCEPT = 0, 1
+_EQUAL, _LESS = 0, 2
+_TO_BIG_ENDIAN = 1
+_VERDICT, _REGISTER = 0, 1
+_TIME = struct.Struct("!Q")
+_IN_TABLE = text(1, TABLE)
+
+GET_CHAINS = request(_GET_CHAIN, _INET)
+GET_RULES = request(_GET_RULE, _INET, _IN_TABLE)
+
+
+def encode_timer(timer: Timer, length_s: float) -> bytes:
+    """Return the transaction that starts a timer. It fails if one with that number runs."""
+    key = nested(1, attribute(1, struct.pack("=I", timer.number)))
+    element = nested(1, key, attribute(4, _TIME.pack(max(1, int(length_s * 1000)))))
+    return encode_batch(
+        [*_add_table(), _change(_NEW_ELEMENTS, _CREATE | _EXCLUSIVE, text(2, _TIMERS), nested(3, element))]
+    )
+
+
+def encode_fence(volumes: frozenset[str], timer: Timer | None, before: frozenset[str]) -> bytes:
+    """Return the transaction for `Fence.enforce`. `before` are the volumes that the kernel has now."""
+    changes = [*_add_table(), _change(_DELETE_RULE, 0)]
+    changes += (_change(_DELETE_CHAIN, 0, text(3, _VOLUME + name)) for name in sorted(before - volumes))
+    changes += (_change(_NEW_CHAIN, _CREATE, text(3, _VOLUME + name)) for name in sorted(volumes - before))
+    lease = None if timer is None else _match_timer(timer)
+    for chain, hook, link in _CHAINS:
+        base = nested(4, number(1, hook), number(2, _PRIORITY)), number(5, _DROP), text(7, "filter")
+        changes.append(_change(_NEW_CHAIN, _CREATE, text(3, chain), *base))
+        changes.append(_accept(chain, _load(link) + _compare(_EQUAL, struct.pack("=I", _LOOPBACK))))
+        if lease is not None:
+            changes.append(_accept(chain, lease))
+    return encode_batch(changes)
+
+
+def encode_removal() -> bytes:
+    """Return the transaction that removes the table, if there is one."""
+    return encode_batch([_change(_NEW_TABLE, _CREATE), _change(_DELETE_TABLE, 0)])
+
+
+def decode_volumes(chains: Iterable[bytes]) -> frozenset[str]:
+    """Return the volumes in the answers to `GET_CHAINS`."""
+    names = (chain[3].rstrip(b"\0").decode(errors="replace") for chain in _decode_own(chains))
+    return frozenset(name.removeprefix(_VOLUME) for name in names if name.startswith(_VOLUME))
+
+
+def decode_end(rules: Iterable[bytes]) -> float:
+    """Return the end of the lease in the answers to `GET_RULES`, in Unix seconds; 0 if there is no lease."""
+    for rule in _decode_own(rules):
+        for _, encoded in attributes(rule.get(4, b"")):
+            expression = _decode(encoded)
+            if expression[1] == b"cmp\0" and len(value := _decode(_decode(expression[2])[3])[1]) == _TIME.size:
+                return int.from_bytes(value) / 1e9
+    return 0.0
+
+
+def _decode_own(answers: Iterable[bytes]) -> Iterator[dict[int, bytes]]:
+    decoded = (_decode(answer[_FAMILY_HEADER_BYTES:]) for answer in answers)
+    return (each for each in decoded if each.get(1) == TABLE.encode() + b"\0")
+
+
+def _decode(data: bytes) -> dict[int, bytes]:
+    return {kind & ~NESTED: value for kind, value in attributes(data)}
+
+
+def _change(kind: int, flags: int, *fields: bytes) -> Change:
+    return encode_change(kind, flags, _INET, _IN_TABLE, *fields)
+
+
+def _add_table() -> list[Change]:
+    timers = text(2, _TIMERS), number(3, _HAS_TIMEOUTS), number(4, _MARK_TYPE), number(5, 4), number(10, 1)
+    return [_change(_NEW_TABLE, _CREATE), _change(_NEW_SET, _CREATE, *timers)]
+
+
+def _accept(chain: str, matches: bytes) -> Change:
+    verdict = encode_expression("immediate", number(1, _VERDICT), nested(2, nested(2, number(1, _ACCEPT))))
+    return _change(_NEW_RULE, _CREATE | _APPEND, text(2, chain), nested(4, matches, verdict))
+
+
+def _load(key: int) -> bytes:
+    return encode_expression("meta", number(2, key), number(1, _REGISTER))
+
+
+def _compare(operator: int, value: bytes) -> bytes:
+    return encode_expression("cmp", number(1, _REGISTER), number(2, operator), nested(3, attribute(1, value)))
+
+
+def _match_timer(timer: Timer) -> bytes:
+    in_place = number(1, _REGISTER), number(2, _REGISTER)
+    swap = encode_expression("byteorder", *in_place, number(3, _TO_BIG_ENDIAN), number(4, 8), number(5, 8))
+    is_early = _load(_TIME_NS) + swap + _compare(_LESS, _TIME.pack(int(timer.ends_at_s * 1e9)))
+    # nft cannot list a rule that looks up a constant, so the number is computed from a field of the packet.
+    operands = nested(4, attribute(1, bytes(4))), nested(5, attribute(1, struct.pack("=I", timer.number)))
+    key = _load(_MARK) + encode_expression("bitwise", *in_place, number(3, 4), *operands)
+    return is_early + key + encode_expression("lookup", text(1, _TIMERS), number(2, _REGISTER))

@@ -1,0 +1,275 @@
+"""Fences through the lives of daemons, containers and groups, under virtual time."""
+
+import random
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.model.findings import FENCED
+from consensus.model.health_check import HealthCheck
+from consensus.model.node import NodeStatus
+from consensus.model.side_container import SideContainer
+from consensus.model.task import HOLDER, Health
+from consensus.model.volume_group import LEASE_S, VolumePolicy
+from consensus.replica.state_machine import StateMachine
+from tests.runtime.volumes.fence.machine import NODE, Machine
+from tests.support.jumping_clock import clock_without_threads
+
+
+@pytest.fixture
+def autojump_clock(monkeypatch):
+    return clock_without_threads(monkeypatch)
+
+
+def make_machine(failover="auto", **app):
+    machine = Machine()
+    machine.cluster.create(copies=2, failover=failover)
+    machine.deploy(**app)
+    return machine
+
+
+def set_policy(machine, **policy):
+    machine.cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", **{"copies": 2, **policy})))
+    machine.plan()
+
+
+def copy_replica(machine):
+    fsm = StateMachine()
+    fsm.restore(machine.cluster.fsm.freeze()())
+    return fsm
+
+
+async def check_passes(fence, duration_s):
+    for _ in range(int(duration_s * 10)):
+        assert fence.passes()
+        await trio.sleep(0.1)
+
+
+async def test_every_container_of_a_replica_is_fenced_from_its_first_instant(autojump_clock):
+    side = SideContainer(name="side", image="busybox")
+    machine = make_machine(sidecars=[side])
+    async with machine.daemon():
+        await trio.sleep(5)
+        assert machine.cluster.group.fence == "armed"
+        for victim in ("", "side", HOLDER):
+            machine.engine.die(machine.list_running()[victim].engine_id)
+            await trio.sleep(20)
+        assert machine.engine.first_instants == [True] * 6
+        await check_passes(machine.fence, 2 * LEASE_S)
+
+
+async def test_a_running_container_is_fenced_without_a_pause_and_gets_a_holder_at_its_next_start(autojump_clock):
+    machine = make_machine("manual")
+    async with machine.daemon():
+        await trio.sleep(5)
+        set_policy(machine, failover="auto")
+        await check_passes(machine.fence, 5)
+        assert (machine.cluster.group.fence, machine.list_running().keys()) == ("armed", {""})
+        assert machine.fence.volumes
+        machine.engine.die(machine.list_running()[""].engine_id)
+        await trio.sleep(10)
+        assert machine.engine.first_instants == [False, True]
+        set_policy(machine, failover="manual")
+        await trio.sleep(1)
+        assert not machine.fence.volumes
+    before = machine.list_running()
+    assert before.keys() == {"", HOLDER}
+    async with machine.daemon():
+        await trio.sleep(60)
+        assert machine.list_running() == before
+        machine.cluster.accepted(c.DeleteApp(name="db"))
+        await trio.sleep(60)
+        assert not machine.engine.containers
+
+
+@pytest.mark.parametrize("delay_s", [tenths / 10 for tenths in range(0, 60, 7)])
+async def test_a_group_is_not_armed_while_a_container_without_a_fence_is_being_started(delay_s, autojump_clock):
+    machine = make_machine("manual")
+    machine.engine.start_s = 4.0
+    async with machine.daemon():
+        await trio.sleep(delay_s)
+        set_policy(machine, failover="auto")
+        for _ in range(300):
+            await trio.sleep(0.05)
+            if machine.cluster.group.fence == "armed" and "" in machine.list_running():
+                assert machine.fence.volumes
+        assert machine.cluster.group.fence == "armed"
+        assert machine.status.serves
+
+
+async def test_a_late_lease_pauses_the_traffic_and_is_shown_but_restarts_nothing(autojump_clock):
+    machine = make_machine(health_check=HealthCheck(command="true", interval="1s", retries=1))
+    async with machine.daemon():
+        await trio.sleep(5)
+        before, machine.answer_s = machine.list_running(), 60.0
+        await trio.sleep(LEASE_S)
+        assert not machine.fence.passes()
+        machine.engine.exec_exit_code = 1
+        await trio.sleep(30)
+        assert (machine.status.health, machine.status.message) == (Health.DEGRADED, FENCED)
+        machine.answer_s = machine.engine.exec_exit_code = 0
+        await trio.sleep(5)
+        assert (machine.status.health, machine.status.message) == (Health.HEALTHY, "")
+        assert machine.fence.passes()
+        assert machine.list_running() == before
+        machine.engine.exec_exit_code = 1
+        await trio.sleep(20)
+        assert machine.status.restart_count
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_no_packet_passes_later_than_the_leader_reckons(seed, autojump_clock):
+    rng, machine = random.Random(seed), make_machine()
+
+    async def disturb():
+        for _ in range(10):
+            machine.is_cut, machine.answer_s = rng.random() < 0.3, rng.choice([0, 0, 0.5, 2.9, 20])
+            if rng.random() < 0.3 and (running := machine.list_running()):
+                machine.engine.die(rng.choice(list(running.values())).engine_id)
+            await trio.sleep(rng.uniform(0, 3))
+            if (main := machine.list_running().get("")) is not None:
+                fence = machine.kernel.find(main)
+                assert fence.volumes
+                assert fence.until_s <= machine.leases.compute_end_s(machine.cluster.group)
+
+    for _ in range(4):
+        async with machine.daemon() as keeper:
+            await disturb()
+            if rng.random() < 0.5:
+                await keeper.extend(60)
+    assert machine.engine.first_instants
+    assert all(machine.engine.first_instants)
+
+
+async def test_a_container_does_not_start_without_a_lease_and_starts_soon_after_one(autojump_clock):
+    machine = make_machine()
+    async with machine.daemon():
+        await trio.sleep(5)
+        machine.answer_s = 60.0
+        await trio.sleep(LEASE_S)
+        machine.engine.die(machine.list_running()[""].engine_id)
+        await trio.sleep(200)
+        assert machine.status.message == "waits for the leader's lease on its volumes"
+        machine.answer_s = 0.0
+        await trio.sleep(8)
+        assert machine.status.serves
+
+
+@pytest.mark.parametrize("failover", ["auto", "manual"])
+async def test_no_container_with_copies_starts_before_its_daemon_has_heard_a_leader(failover, autojump_clock):
+    machine = make_machine(failover)
+    machine.is_cut = True
+    async with machine.daemon():
+        await trio.sleep(90)
+        assert not machine.engine.containers
+        machine.is_cut = False
+        await trio.sleep(5)
+        assert machine.status.serves
+
+
+@pytest.mark.parametrize("replica", ["before the fence", "before the failover", "current", "without a group"])
+async def test_the_old_writer_stays_fenced_whatever_its_next_daemon_knows(replica, autojump_clock):
+    machine = make_machine("manual", stop_grace_period="100s")
+    cluster, replicas = machine.cluster, {}
+    machine.engine.ignores_signal = True
+    async with machine.daemon():
+        await trio.sleep(5)
+        replicas["before the fence"] = copy_replica(machine)
+        set_policy(machine, failover="auto")
+        await trio.sleep(5)
+        replicas["before the failover"] = copy_replica(machine)
+    fence = machine.fence
+    await trio.sleep(LEASE_S)
+    cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, cluster.group.mirror_ids[0]))
+    cluster.lose_writer()
+    machine.cluster.finish(cluster.choose(**{cluster.group.mirror_ids[0]: 12.0}))
+    assert cluster.group.writer != NODE
+    cluster.set_status(NODE, NodeStatus.READY)
+    if replica == "without a group":
+        set_policy(machine, copies=1)
+        assert cluster.group is None
+    if replica in replicas:
+        machine._caught_up = trio.sleep_forever
+    async with machine.daemon(replicas.get(replica)):
+        for _ in range(300):
+            await trio.sleep(0.1)
+            assert not fence.passes()
+        assert machine.list_running()
+
+
+@pytest.mark.parametrize("policy", [{"copies": 1}, {"failover": "manual"}])
+async def test_a_fence_that_was_turned_off_in_the_absence_of_its_daemon_is_lifted(policy, autojump_clock):
+    machine = make_machine()
+    async with machine.daemon():
+        await trio.sleep(5)
+    set_policy(machine, **policy)
+    async with machine.daemon():
+        await check_passes(machine.fence, 2 * LEASE_S)
+        assert not machine.fence.volumes
+
+
+async def test_an_announced_restart_gets_a_long_lease_which_the_next_daemon_shortens(autojump_clock):
+    machine = make_machine()
+    async with machine.daemon() as keeper:
+        await trio.sleep(5)
+        await keeper.extend(60)
+        await trio.sleep(3)
+    await check_passes(machine.fence, 30)
+    machine.answer_s = 60.0
+    async with machine.daemon():
+        await check_passes(machine.fence, 15)
+        assert (machine.cluster.group.long_lease_s, machine.status.message) == (60, "")
+        machine.answer_s = 0.0
+        await trio.sleep(10)
+        assert machine.cluster.group.long_lease_s == 0
+        assert 0 < machine.fence.read().rest_s <= LEASE_S
+
+
+async def test_leases_are_renewed_while_the_engine_is_away(autojump_clock):
+    machine = make_machine()
+    async with machine.daemon():
+        await trio.sleep(5)
+        machine.engine.down = True
+        await check_passes(machine.fence, 3 * LEASE_S)
+        assert machine.cluster.group.fence == "armed"
+
+
+@pytest.mark.parametrize("cause", ["engine", "kernel"])
+async def test_a_node_that_cannot_fence_says_why_and_runs_the_app(cause, autojump_clock):
+    machine = make_machine()
+    machine.kernel.problem = "no way" if cause == "kernel" else ""
+    async with machine.daemon(obstacle="no way" if cause == "engine" else ""):
+        await trio.sleep(10)
+        assert (machine.cluster.group.fence, machine.cluster.group.unfenced) == ("wanted", "no way")
+        assert machine.status.serves
+        machine.kernel.problem = ""
+        await trio.sleep(100)
+        assert machine.cluster.group.fence == ("armed" if cause == "kernel" else "wanted")
+        assert bool(machine.fence.volumes) == (cause == "kernel")
+
+
+async def test_a_replica_that_no_fence_holds_starts_only_when_its_group_is_no_longer_armed(autojump_clock):
+    machine = make_machine()
+    async with machine.daemon():
+        await trio.sleep(5)
+        spec = machine.cluster.state.apps["db"].spec
+        machine.cluster.accepted(c.DeleteApp(name="db"))
+        await trio.sleep(30)
+        outcome = machine.cluster.accepted(c.DeployApp(replace(spec, cap_add=["NET_ADMIN"])))
+        machine.cluster.accepted(c.PlaceTasks([c.Placement(outcome.task_ids[0], NODE)]))
+        while not machine.list_running():  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        assert machine.cluster.group.fence == "wanted"
+        assert machine.cluster.group.unfenced.endswith("may change the rules of its network")
+
+
+@pytest.mark.parametrize("policy", [{}, {"pooled": True}])
+async def test_a_node_without_copies_does_nothing(policy, autojump_clock):
+    machine = Machine()
+    machine.cluster.create(**policy)
+    machine.deploy()
+    async with machine.daemon():
+        await trio.sleep(100)
+        assert (machine.list_running().keys(), machine.kernel.calls) == ({""}, 0)
