@@ -177,6 +177,9 @@ class DevCluster:
         if self.settings.runtime == "docker":
             self._remove_containers()
         self._remove_secrets()
+        for root in self.settings.data_dir.glob("*/pool/root"):
+            if root.is_mount():
+                subprocess.run(["umount", "--lazy", root], check=True)
         if not self.settings.keep:
             shutil.rmtree(self.settings.data_dir, ignore_errors=True)
 

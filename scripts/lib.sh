@@ -94,6 +94,11 @@ ensure_git_lfs() {
   command -v git-lfs >/dev/null || { can_apt_install && apt_install git-lfs; }
 }
 
+# Installs the programs of btrfs. Fails if they are not available.
+ensure_btrfs() {
+  command -v btrfs >/dev/null || { can_apt_install && apt_install btrfs-progs; }
+}
+
 # Installs HAProxy, but not under systemd, which would start its service. Fails if it is not available.
 ensure_haproxy() {
   command -v haproxy >/dev/null || [ -x /usr/sbin/haproxy ] ||

@@ -148,6 +148,19 @@ class NodeDevice(Struct, frozen=True):
     container_id: str | None
 
 
+class NodeStoragePool(Struct, frozen=True):
+    """Whether a node can have a storage pool, which volumes with copies need.
+
+    Attributes:
+        kind: ``path`` for a directory on btrfs, ``file`` for a file on a loop device; empty if it is not available.
+        message: why it is not available.
+    """
+
+    available: bool
+    kind: str
+    message: str
+
+
 class NodeDetail(_Node, frozen=True, kw_only=True):
     """A node with its containers, taints and network.
 
@@ -156,6 +169,7 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
         missing_paths: paths that containers mount and that do not exist on the node.
         devices: those in the node's CDI files.
         conditions: the problems of the node.
+        storage_pool: null until the node has reported it.
     """
 
     containers: list[NodeContainer]
@@ -165,6 +179,7 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
     missing_paths: list[str]
     devices: list[NodeDevice]
     conditions: list[ConditionView]
+    storage_pool: NodeStoragePool | None
     drain: DrainView | None
     rtt_ms: float | None
 
@@ -289,6 +304,7 @@ def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach)
     members = cluster.members()
     item, member = node_item(state, cluster, members, node), members.get(node.id)
     tasks = sorted(state.list_node_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
+    pool = state.storage_pools.get(node.id)
     return NodeDetail(
         **same_fields(_Node, item),
         containers=[
@@ -302,6 +318,7 @@ def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach)
         devices=_list_devices(state, node, reach),
         missing_paths=_missing_paths(state, node, reach),
         conditions=[ConditionView(each.kind.value, each.message, format_utc(each.since_s)) for each in node.conditions],
+        storage_pool=None if pool is None else NodeStoragePool(not pool.problem, pool.kind, pool.problem),
         drain=drain_view(state, node, reach),
         rtt_ms=None if member is None or member.rtt_s is None else round(member.rtt_s * 1000, 3),
     )

@@ -33,7 +33,8 @@ Installs Hivemind on this machine. Run again, it upgrades the program to the nod
   --skip-checks     go on although this system fails a check
   --dry-run         only print what would be done
   --uninstall       leave the cluster, and remove the program; the settings stay
-  --purge           remove the settings and /var/lib/hivemind, too, with the process engine's volumes; Docker's stay
+  --purge           remove the settings and /var/lib/hivemind, too, with the process engine's volumes; Docker's
+                    volumes and the storage pool stay
   --force           remove the program without leaving the cluster
 
 Without --token, --found and --config, a new machine gets only the command line.
@@ -105,6 +106,7 @@ main() {
   # shellcheck disable=SC2086 # These are several words.
   install_packages $missing
   [ "$dry" ] || find_python || fail "expected Python 3.11 or newer, got $(python3 --version 2>&1)"
+  if [ "$node$member" ]; then install_btrfs; fi
   if [ "$node" ]; then start_engine; fi
   install_program
   if [ "$node" ]; then write_settings; fi
@@ -314,8 +316,7 @@ check_system() {
       "Fedora, Rocky and AlmaLinux 9.7, and their later releases. --skip-checks goes on regardless."
 }
 
-install_packages() {
-  [ $# -gt 0 ] || return 0
+try_packages() {
   say "Installing packages: $*"
   if has apt-get; then
     refresh_offers
@@ -324,7 +325,20 @@ install_packages() {
     quietly dnf -q install -y "$@"
   else
     false
-  fi || fail "these packages cannot be installed: $*"
+  fi
+}
+
+# Only the storage pool needs it, so a node is installed without it, too. Enterprise Linux has no btrfs.
+install_btrfs() {
+  has mkfs.btrfs && return
+  refresh_offers
+  if [ "$(find_offer btrfs-progs)" ] || { [ "$dry" ] && has apt-get; }; then try_packages btrfs-progs && return; fi
+  say "Without btrfs-progs, this node has no storage pool, and takes no volumes with copies."
+}
+
+install_packages() {
+  [ $# -gt 0 ] || return 0
+  try_packages "$@" || fail "these packages cannot be installed: $*"
   # The daemon starts a proxy of its own when an app has a domain.
   case " $* " in *" haproxy "*) ! has_systemd || quietly systemctl disable --now haproxy || true ;; esac
 }
@@ -449,6 +463,8 @@ from hivemind.config import load
 print(load({}, {}, Path(sys.argv[1])).own_url)' "$settings"
 }
 
+has_pool() { [ -L "$data/pool" ] || [ -e "$data/pool/pool.img" ] || [ -e "$data/pool/root/volumes" ]; }
+
 uninstall() {
   [ -e "$link" ] || [ -d "$folder" ] || fail "$link does not exist: this script has not installed Hivemind here"
   # An upgrade of the distribution may have removed the program's Python.
@@ -472,9 +488,17 @@ uninstall() {
     if has_systemd; then run systemctl daemon-reload; fi
   fi
   run rm -rf "$link" "$folder"
-  if [ "$purge" ]; then run rm -rf "${settings%/*}" "$data"; fi
+  set -- "$data"
+  if has_pool; then
+    set --
+    for entry in "$data"/* "$data"/.[!.]*; do [ "$entry" = "$data/pool" ] || set -- "$@" "$entry"; done
+  fi
+  if [ "$purge" ]; then run rm -rf "${settings%/*}" "$@"; fi
   if [ "$dry" ]; then
     return
+  elif [ "$purge" ] && has_pool; then
+    say "Hivemind is removed, with its settings and data. The volumes of its storage pool stay in $data/pool." \
+      "To delete them, unmount $data/pool/root if it is mounted, and remove $(readlink -m "$data/pool")."
   elif [ "$purge" ]; then
     say "Hivemind is removed, with its settings and data."
   else

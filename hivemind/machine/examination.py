@@ -41,6 +41,8 @@ from runtime.network.overlay.claim import Claim
 from runtime.node import disks
 from runtime.peers.errors import PeerError
 from runtime.proxy.haproxy import ProxyError, find_program
+from runtime.volumes.pool import support
+from runtime.volumes.pool.place import choose_directory, may_have_data
 
 _TIME_ERROR = 5
 """adjtimex(2) returns it while the clock is not synchronised."""
@@ -67,6 +69,7 @@ async def examine(config: DaemonConfig) -> list[Finding]:
         findings.clock(await trio.to_thread.run_sync(_synchronised), await _clocks(config)),
         *_address(config),
         *await trio.to_thread.run_sync(_disk, config.data_dir),
+        await trio.to_thread.run_sync(_examine_pool, config, docker),
         findings.memory(psutil.virtual_memory().total),
         *await protection.examine(config, docker, running),
         *await _others(config),
@@ -243,6 +246,13 @@ def _disk(data_dir: Path) -> list[Finding]:
         findings.disk(str(place), disk, "set data_dir to a larger disk"),
         *findings.sync(str(place), _sync_time(place)),
     ]
+
+
+def _examine_pool(config: DaemonConfig, docker_host: str) -> Finding:
+    directory = choose_directory(config.data_dir, config.pool_dir)
+    # Another user learns nothing about the pool of root's daemon.
+    has_data = os.geteuid() == 0 and may_have_data(directory)
+    return findings.pool(str(directory), support.examine(directory, docker_host), has_data=has_data)
 
 
 def _examine_engine_disks(info: EngineInfo) -> list[Finding]:

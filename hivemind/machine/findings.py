@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from runtime.engine.reserve import Limits
 from runtime.node.disks import Disk
+from runtime.volumes.pool.support import Support
 
 MIN_MEMORY_BYTES = 512 << 20
 MIN_MTU = 1280
@@ -185,6 +186,17 @@ def proxy(version: str, problem: str = "") -> Finding:
         needed = ".".join(map(str, MIN_HAPROXY))
         return Finding("domains", Level.NOTE, f"HAProxy has {found[0]}", f"domains of apps need {needed} or newer")
     return Finding("domains", Level.OK, f"HAProxy, {found[0]}")
+
+
+def pool(place: str, support: Support, *, has_data: bool) -> Finding:
+    """`has_data`: whether a pool was created in `place`. Without one, only some features are missing."""
+    if not support.problem:
+        kind = "a directory on btrfs" if support.kind == "path" else "a file on a loop device"
+        return Finding("pool", Level.OK, f"the storage pool {'is' if has_data else 'would be'} {kind}, in {place}")
+    advice = "see `hivemind help storage-pool`"
+    if has_data:
+        return Finding("pool", Level.PROBLEM, f"the storage pool in {place} cannot be used: {support.problem}", advice)
+    return Finding("pool", Level.NOTE, f"no storage pool, so no volumes with copies: {support.problem}", advice)
 
 
 def bridge_filter(*, is_loaded: bool, is_running: bool) -> Finding:

@@ -28,13 +28,22 @@ from tests.lab.commands import LabError, first_child, run, send_signal, wait_for
 from tests.lab.place import fresh_place
 from tests.lab.switch import Switch
 
-_RECIPE = 3
+_RECIPE = 4
 """To be increased when `_make` changes, so that cached directories are not used any more."""
 _SUITE = "bookworm"
 _ARCHIVE = "http://deb.debian.org/debian"
 _INSTALLED = ("systemd", "systemd-sysv", "dbus", "iproute2", "procps", "curl")
 """What Debian's own images for servers have, too."""
-DOWNLOADED = ("python3", "docker.io", "nftables", "iptables", "haproxy", "wireguard-tools", "python3-venv")
+DOWNLOADED = (
+    "python3",
+    "btrfs-progs",
+    "docker.io",
+    "nftables",
+    "iptables",
+    "haproxy",
+    "wireguard-tools",
+    "python3-venv",
+)
 _BOOT_S = 60.0
 _INIT = Path(__file__).with_name("debianinit.sh")
 

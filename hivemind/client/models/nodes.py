@@ -410,6 +410,19 @@ class NodeNetwork(Struct, frozen=True, kw_only=True):
     capabilities: list[Capability] = []
 
 
+class NodeStoragePool(Struct, frozen=True, kw_only=True):
+    """Whether a node can have a storage pool, which volumes with copies need.
+
+    Attributes:
+        kind: ``path`` for a directory on btrfs, ``file`` for a file on a loop device; empty if it is not available.
+        message: why it is not available.
+    """
+
+    available: bool
+    kind: str
+    message: str
+
+
 class Taint(Struct, frozen=True, kw_only=True):
     """A taint of a node."""
 
@@ -426,6 +439,7 @@ class NodeDetail(_NodeFacts, frozen=True, kw_only=True):
         missing_paths: paths that containers mount and that do not exist on the node.
         devices: those in the node's CDI files.
         conditions: the problems of the node.
+        storage_pool: null until the node has reported it.
     """
 
     containers: list[NodeContainer]
@@ -437,6 +451,7 @@ class NodeDetail(_NodeFacts, frozen=True, kw_only=True):
     rtt_ms: float | None = None
     missing_paths: list[str] = field(default_factory=list)
     devices: list[NodeDevice] = field(default_factory=list)
+    storage_pool: NodeStoragePool | None = None
 
 
 class OverlayNode(NodeNetwork, frozen=True, kw_only=True):

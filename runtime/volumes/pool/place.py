@@ -22,6 +22,11 @@ def find_directory(data_dir: Path) -> Path:
     return data_dir.absolute() / "pool"
 
 
+def choose_directory(data_dir: Path, pool_dir: Path | None) -> Path:
+    """Return the directory that has the pool once a daemon has followed the setting."""
+    return find_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _ELSEWHERE
+
+
 def may_have_data(directory: Path) -> bool:
     """Whether a pool was created in `directory`, or may have been on a disk that is not mounted now."""
     return is_detached(directory) or (directory / FILE).exists() or (directory / ROOT / "volumes").exists()
@@ -41,7 +46,7 @@ def follow_setting(data_dir: Path, pool_dir: Path | None) -> None:
     """
     if pool_dir is None:
         return
-    directory, wanted = find_directory(data_dir), pool_dir.absolute() / _ELSEWHERE
+    directory, wanted = find_directory(data_dir), choose_directory(data_dir, pool_dir)
     if directory.resolve() == wanted.resolve():
         return
     if not pool_dir.is_dir():

@@ -11,7 +11,6 @@ outlives the daemon, as the containers do. In `root` are:
 from __future__ import annotations
 
 import errno
-import itertools
 import os
 from contextlib import suppress
 from functools import partial
@@ -64,6 +63,7 @@ class StoragePool:
         self._docker_host = docker_host
         self._lock = trio.Lock()
         self._quota_lock = trio.Lock()
+        self._distant_limits: dict[Path, int] = {}
         self._device: int | None = None
         self._failure = ""
         self._retry_at_s = float("-inf")
@@ -118,8 +118,14 @@ class StoragePool:
         return Disk(inside.total + more, inside.free + more)
 
     async def set_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
-        """Limit the size of a subvolume, or with None lift its limit. Raises OSError."""
+        """Limit the size of a subvolume, or with None lift its limit. Raises OSError.
+
+        Quotas slow every snapshot down. So the kernel gets a limit only when the pool's file is nearly as large.
+        """
         async with self._quota_lock:
+            self._distant_limits.pop(subvolume, None)
+            if limit_bytes is not None and self.file.exists() and _is_distant(limit_bytes, self.file.stat().st_size):
+                self._distant_limits[subvolume], limit_bytes = limit_bytes, None
             await trio.to_thread.run_sync(quotas.set_limit, subvolume, limit_bytes)
 
     async def run(self) -> None:
@@ -131,12 +137,19 @@ class StoragePool:
             await self._keep_room()
 
     async def _keep_room(self) -> None:
-        last_error = ""
-        for turn in itertools.count():
+        last_error, allocated, upkeep_at_s, hurry_until_s = "", 0, float("-inf"), float("-inf")
+        while True:
+            now_s = trio.current_time()
+            if is_upkeep := now_s >= upkeep_at_s:
+                upkeep_at_s = now_s + _UPKEEP_S
             try:
                 await self.open()
                 self._note_failure(_READ_ONLY if os.statvfs(self.root).f_flag & os.ST_RDONLY else "")
-                await self._grow(0, fill_holes=turn % int(_UPKEEP_S / CHECK_S) == 0)
+                await self._grow(0, fill_holes=is_upkeep)
+                # Writes to the page cache can use up the free space in less than a second.
+                before, allocated = allocated, btrfs.count_allocated(self.root)
+                if allocated > before:
+                    hurry_until_s = trio.current_time() + 2 * CHECK_S
                 last_error = ""
             except PoolUnavailable:
                 await trio.sleep(RETRY_S)  # `open` has logged the reason, and `examine` has it.
@@ -144,7 +157,7 @@ class StoragePool:
                 if str(error) != last_error:
                     log.warning("pool_not_grown", reason=str(error))
                 last_error = str(error)
-            await trio.sleep(CHECK_S)
+            await trio.sleep(CHECK_S / 10 if trio.current_time() < hurry_until_s else CHECK_S)
 
     async def _keep_quotas(self) -> None:
         while True:
@@ -208,21 +221,39 @@ class StoragePool:
         sync_directory(self.directory.parent)
         log.info("pool_created", file=str(self.file), size_bytes=size)
 
+    def _enforce_limits(self, pool_bytes: int) -> None:
+        """Give the kernel the limits that a pool of this size could reach. A failure must not stop the growth."""
+        for subvolume, limit_bytes in list(self._distant_limits.items()):
+            if not _is_distant(limit_bytes, pool_bytes):
+                del self._distant_limits[subvolume]
+                try:
+                    if subvolume.exists():
+                        quotas.set_limit(subvolume, limit_bytes)
+                except OSError as error:
+                    log.warning("volume_not_limited", path=str(subvolume), reason=str(error))
+
     async def _grow(self, extra_bytes: int, *, fill_holes: bool = False) -> None:
         async with self._lock:
             if not self.file.exists() or not self.is_open:
                 return
             # The file system is smaller than its file if a growth was interrupted.
             inside, size = disks.measure(self.root), self.file.stat().st_size
-            # Free space in the chunks for data is of no use when metadata needs a new chunk.
-            free = min(inside.free, 2 * (inside.total - btrfs.count_allocated(self.root))) + size - inside.total
+            # Only space outside of chunks counts: statvfs lags by a transaction, and metadata needs chunks of its own.
+            free = size - btrfs.count_allocated(self.root)
             wanted = self._growth.choose_size(
                 size, disks.measure(self.directory), free_bytes=free, extra_bytes=extra_bytes
             )
             if wanted >= inside.total + _MIB or (fill_holes and image.has_holes(self.file)):
-                await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
+                async with self._quota_lock:
+                    await trio.to_thread.run_sync(self._enforce_limits, wanted)
+                    await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
             if wanted > size:
                 log.info("pool_grown", size_bytes=wanted)
+
+
+def _is_distant(limit_bytes: int, pool_bytes: int) -> bool:
+    """Whether a volume stays clear of its limit, and of the alert before it, even if it fills the pool."""
+    return pool_bytes <= 0.8 * limit_bytes
 
 
 def remove_tree(path: Path) -> None:

@@ -85,7 +85,7 @@ def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> 
     if uid != 0:
         return "the container engine is rootless, and would not see the pool"
     if pid == 0:
-        return "the daemon runs in a container, whose mounts the container engine does not see"
+        return "the daemon runs in a container without `--pid host`, and cannot tell what the container engine sees"
     engine = _PROC / str(pid)
     if not engine.exists() or (engine / "ns/mnt").samefile(_PROC / "self/ns/mnt"):
         return ""
@@ -95,8 +95,8 @@ def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> 
     own, other = ((process / "mountinfo").read_text() for process in (_PROC / "self", engine))
     if mounts and not is_propagated(directory, own, other):
         return (
-            "the container engine does not see the daemon's mounts: remove settings such as PrivateTmp,"
-            " ProtectSystem and PrivateMounts from the daemon's service"
+            "the container engine does not see the daemon's mounts: remove settings such as PrivateTmp from its"
+            " service, or mount the data directory into its container with `rshared`"
         )
     return ""
 

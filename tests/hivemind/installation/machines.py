@@ -25,6 +25,7 @@ _TOOLS = "awk basename cat cp dirname env grep head ln mkdir mv readlink rm sed 
 _PYTHON = Path(sys.executable).resolve()
 _COMMON = {"nftables": "1.0.6", "git": "2.39.5"}
 _APT = _COMMON | {"iptables": "1.8.9-2", "python3-pip": "23.0.1", "ca-certificates": "20230311", "apparmor": "3.0.8"}
+_APT |= {"btrfs-progs": "6.2-1"}
 _DNF = _COMMON | {"iptables-nft": "1.8.10", "podman": "5.6.0", "python3-pip": "23.3.2"}
 
 
@@ -45,7 +46,9 @@ SYSTEMS = {
     "Rocky 9.7": System(
         "dnf", _DNF | {"python3": "3.9.25", "python3.12": "3.12.12", "python3.12-pip": "23.2.1", "haproxy": "2.8.14"}
     ),
-    "Fedora 43": System("dnf", _DNF | {"python3": "3.14.0", "moby-engine": "28.5.1", "haproxy": "3.0.12"}),
+    "Fedora 43": System(
+        "dnf", _DNF | {"python3": "3.14.0", "moby-engine": "28.5.1", "haproxy": "3.0.12", "btrfs-progs": "6.17"}
+    ),
     "Alpine": System("apk", {}),
 }
 
@@ -168,6 +171,8 @@ class Machine:
             case "podman":
                 self.add_program("podman", f"echo 'podman version {version}'", files)
                 self.write(f"{files}/units/podman.socket", "")
+            case "btrfs-progs":
+                self.add_program("mkfs.btrfs", "", files)
             case "haproxy":
                 self.add_program("haproxy", f"echo 'HAProxy version {version} 2025/10/03'", files)
             case "python3" | "python3.12" if version.startswith(("3.9", "3.10")):

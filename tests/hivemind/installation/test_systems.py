@@ -16,6 +16,7 @@ from hivemind.installation import unpack
 from hivemind.installation.script import script
 from hivemind.machine import findings
 from tests.hivemind.installation.machines import Machine, pack_program
+from tests.tidy.sources import ROOT
 
 SERVICE = "hivemind admin install-service --config /etc/hivemind/config.yaml"
 FOLDER = "usr/local/lib/hivemind"
@@ -49,7 +50,8 @@ def test_a_new_node_gets_its_packages_and_a_running_engine(system, present, pack
     machine = Machine(tmp_path, system, present)
     warnings = re.findall("warning: ([^,;]*)", succeed(machine, "--token", "hm1.a.b"))
     assert warnings == (["with Podman"] if engine == "podman.socket" else [])
-    assert list_installed(machine) == {"git", "nftables", "haproxy", *packages.split()}
+    btrfs = [] if system == "Rocky 9.7" else ["btrfs-progs"]
+    assert list_installed(machine) == {"git", "nftables", "haproxy", *btrfs, *packages.split()}
     assert machine.list_changes()[-2:] == [f"systemctl enable --now {engine}", SERVICE]
     config = load({}, {}, tmp_path / "etc/hivemind/config.yaml")
     podman = "unix:///run/podman/podman.sock" if engine == "podman.socket" else None
@@ -236,3 +238,39 @@ def test_a_program_that_does_not_run_is_uninstalled(upgraded, tmp_path):
     assert not (tmp_path / UNIT).exists()
     assert not (tmp_path / FOLDER).exists()
     assert (tmp_path / "var/lib/hivemind/identity/key").exists()
+
+
+@pytest.mark.parametrize("is_offered", [True, False])
+def test_an_upgrade_brings_btrfs_where_it_can(is_offered, tmp_path):
+    machine = Machine(tmp_path, "Debian 12", ["python3"])
+    machine.write(UNIT, "")
+    if not is_offered:
+        (tmp_path / "offers/btrfs-progs").unlink()
+    assert ("no storage pool" in succeed(machine)) != is_offered
+    assert machine.list_changes() == [*(["install btrfs-progs"] if is_offered else []), SERVICE]
+
+
+def purge_package(machine):
+    text = re.search(r'postrm" <<.END.\n(.*?)\nEND', (ROOT / "scripts/package").read_text(), re.DOTALL)[1]
+    text = re.sub(r"/(?=(var/lib|etc)/hivemind)", f"{machine.root}/", text)
+    assert f"data={machine.root}/" in text
+    subprocess.run(["sh", "-s", "--", "upgrade", "2.0"], input=text, text=True, check=True)
+    assert (machine.root / "var/lib/hivemind/raft/log").exists()
+    subprocess.run(["sh", "-s", "--", "purge"], input=text, text=True, check=True)
+
+
+@pytest.mark.parametrize("by_package", [False, True])
+@pytest.mark.parametrize("kept", ["", "pool/pool.img", "pool/root/volumes/data/row"])
+def test_a_purge_leaves_the_storage_pool_and_nothing_else(kept, by_package, tmp_path):
+    machine = Machine(tmp_path, "Debian 12")
+    data = tmp_path / "var/lib/hivemind"
+    for file in filter(None, ("raft/log", ".hidden", "a name", kept)):
+        machine.write(f"var/lib/hivemind/{file}", "")
+    machine.write("etc/hivemind/config.yaml", "")
+    (tmp_path / FOLDER).mkdir(parents=True)
+    if by_package:
+        purge_package(machine)
+    else:
+        assert ("storage pool stay" in succeed(machine, "--purge")) == bool(kept)
+    assert [file for file in data.rglob("*") if file.is_file()] == ([data / kept] if kept else [])
+    assert (data.exists(), (tmp_path / "etc/hivemind").exists()) == (bool(kept), False)

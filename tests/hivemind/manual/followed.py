@@ -31,6 +31,7 @@ PROCESS = (
     "secrets",
     "settings",
     "several-networks",
+    "storage-pool",
     "tenants",
     "troubleshooting",
     "users",

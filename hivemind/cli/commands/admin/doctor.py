@@ -20,8 +20,8 @@ from hivemind.cli.exits import Exit
 def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     """Check whether this machine can run a node, and say what to do where it cannot.
 
-    Checks ports, engine, overlay, firewall, clock, MTU, disk, memory, and the machines in `join`. Changes nothing. The
-    exit code is 1 if there is a problem.
+    Checks ports, engine, overlay, firewall, clock, MTU, disk, storage pool, memory, and the machines in `join`.
+    Changes nothing. The exit code is 1 if there is a problem.
     """
     import msgspec
     import trio

@@ -246,3 +246,16 @@ async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs
     assert await show() == groups
     quotas.maintain(root, may_disable=True)
     assert await show() is None
+
+
+async def test_a_limit_costs_no_quotas_until_the_pool_can_reach_it(world, host):
+    create(world, size="500Mi")
+    await host.write("data", "row")
+    data = await host.mount("data")
+    assert quotas.read_usage(data) is None
+
+    await host.pool.make_room(700 * MIB)
+    with (data / "large").open("wb") as file, pytest.raises(OSError, match="quota exceeded"):
+        os.posix_fallocate(file.fileno(), 0, 600 * MIB)
+    await host.clean()
+    assert quotas.read_usage(data).limit_bytes == 500 * MIB

@@ -57,8 +57,10 @@ type NodeDetail struct {
 	Devices []NodeDevice `json:"devices"`
 	// Conditions: the problems of the node.
 	Conditions []NodeCondition `json:"conditions"`
-	Drain      *Drain          `json:"drain"`
-	RTTMs      *float64        `json:"rtt_ms"`
+	// StoragePool: null until the node has reported it.
+	StoragePool *NodeStoragePool `json:"storage_pool"`
+	Drain       *Drain           `json:"drain"`
+	RTTMs       *float64         `json:"rtt_ms"`
 }
 
 // NodeContainer is a container on a node.
@@ -120,6 +122,16 @@ type NodeCondition struct {
 	// Message: the cause.
 	Message string    `json:"message"`
 	Since   time.Time `json:"since"`
+}
+
+// NodeStoragePool is part of what GET /nodes/{node_id} answers. Whether a node can have a storage pool, which volumes
+// with copies need.
+type NodeStoragePool struct {
+	Available bool `json:"available"`
+	// Kind: path for a directory on btrfs, file for a file on a loop device; empty if it is not available.
+	Kind string `json:"kind"`
+	// Message: why it is not available.
+	Message string `json:"message"`
 }
 
 // Drain is the progress of a drain: Done of Total containers are gone.

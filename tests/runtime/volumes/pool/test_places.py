@@ -1,0 +1,158 @@
+"""Where a node has its pool, how large the pool gets, and why a node has none."""
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hivemind.machine import findings
+from runtime.node.disks import Disk
+from runtime.volumes.pool import btrfs, image, place, support
+from runtime.volumes.pool import pool as pool_module
+from runtime.volumes.pool.growth import Growth
+from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
+from tests.support.pools import MIB, SMALL
+from tests.support.small_disk import small_disk
+
+sizes = st.integers(0, 1 << 26).map(lambda mib: mib * MIB)
+
+
+@given(sizes, sizes, sizes, sizes, sizes, st.none() | sizes)
+def test_growth_makes_room_but_never_shrinks_the_file_or_fills_the_disk(size, free, disk_free, used, extra, most):
+    growth, free, disk = Growth(max_bytes=most), min(free, size), Disk(size + disk_free + used, disk_free)
+    chosen = growth.choose_size(size, disk, free_bytes=free, extra_bytes=extra)
+    assert chosen >= size
+    if chosen > size:
+        assert Disk(disk.total, disk_free - (chosen - size)).room >= 1
+        assert most is None or chosen <= most
+    assert free + chosen - size >= extra + growth.headroom_bytes or chosen == growth.find_largest(size, disk)
+
+
+def test_the_setting_never_leaves_a_pool_behind(tmp_path):
+    data, first, second = (tmp_path / name for name in ("data", "first", "second"))
+    directory = place.find_directory(data)
+    for folder in (directory / "root", first, second):
+        folder.mkdir(parents=True)
+    with pytest.raises(place.PoolElsewhere, match="expected an existing directory"):
+        place.follow_setting(data, tmp_path / "typo")
+    place.follow_setting(data, first)
+    (directory / "pool.img").write_text("data")
+
+    for setting in (None, first):
+        place.follow_setting(data, setting)
+    with pytest.raises(place.PoolElsewhere, match="move it to"):
+        place.follow_setting(data, second)
+    aside = (first / "hivemind-pool").rename(tmp_path / "not mounted")
+    place.follow_setting(data, first)
+    assert place.is_detached(directory)
+    with pytest.raises(place.PoolElsewhere, match="move it to"):
+        place.follow_setting(data, second)
+
+    aside.rename(second / "hivemind-pool")
+    place.follow_setting(data, second)
+    assert (directory / "pool.img").read_text() == "data"
+
+
+async def test_on_btrfs_the_pool_is_a_directory(btrfs_pool):
+    pool = StoragePool((await btrfs_pool()).root / "data/pool")
+    assert (pool.examine().kind, pool.exists) == ("path", False)
+    await pool.open()
+    await pool.make_room(MIB)
+    btrfs.create_subvolume(pool.root / "volumes/data")
+    assert (pool.exists, pool.file.exists()) == (True, False)
+
+
+async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_an_unmount(btrfs_pool, monkeypatch):
+    monkeypatch.setattr(pool_module, "CHECK_S", 0.02)
+    earlier = await btrfs_pool()
+    image.unmount(earlier.root)
+    await trio.run_process(["fallocate", "--dig-holes", earlier.file])
+    os.truncate(earlier.file, earlier.file.stat().st_size + 32 * MIB)
+    assert image.has_holes(earlier.file)
+    pool = StoragePool(earlier.directory, growth=SMALL)
+
+    async def wait_for(condition):
+        while not condition():  # noqa: ASYNC110 - the kernel announces none of these
+            await trio.sleep(0.02)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pool.run)
+        await wait_for(lambda: pool.is_open and shutil.disk_usage(pool.root).total == pool.file.stat().st_size)
+        assert not image.has_holes(pool.file)
+        for number in range(10):
+            await wait_for(lambda: shutil.disk_usage(pool.root).total - btrfs.count_allocated(pool.root) >= 64 * MIB)
+            with (pool.root / f"volumes/{number}").open("wb") as file:
+                os.posix_fallocate(file.fileno(), 0, 48 * MIB)
+        await trio.run_process(["umount", "-l", pool.root])
+        await wait_for(lambda: pool.is_open)
+        assert len(os.listdir(pool.root / "volumes")) == 10
+        nursery.cancel_scope.cancel()
+
+
+async def test_no_pool_is_made_on_a_small_disk_over_files_or_for_a_missing_disk(btrfs_pool, tmp_path):
+    small, hiding, detached = btrfs_pool.closed(Growth(reserve_bytes=1 << 60)), btrfs_pool.closed(), btrfs_pool.closed()
+    (hiding.root / "volumes").mkdir(parents=True)
+    detached.directory.symlink_to(tmp_path / "disk")
+    cases = [(small, "too little free space"), (hiding, "has files")] if not btrfs.is_btrfs(tmp_path) else []
+    for pool, problem in (*cases, (detached, "mount its disk")):
+        with pytest.raises(PoolUnavailable, match=problem):
+            await pool.open()
+        assert problem in pool.examine().problem
+        assert not pool.file.exists()
+
+
+async def test_a_node_without_a_pool_can_have_one_again_when_the_cause_is_gone(btrfs_pool, monkeypatch):
+    pool = btrfs_pool.closed()
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", "/nowhere")
+        with pytest.raises(PoolUnavailable, match="btrfs-progs is not installed"):
+            await pool.open()
+    monkeypatch.setattr(trio, "current_time", lambda: float("inf"))
+    await pool.open()
+    assert not pool.examine().problem
+
+
+ENGINE = """
+import os, socket, sys
+listener = socket.socket(socket.AF_UNIX)
+listener.bind("engine.sock")
+os.setuid(int(sys.argv[1]))
+listener.listen()
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.btrfs
+@pytest.mark.parametrize(
+    ("start", "uid", "problem"),
+    [
+        ("", 0, ""),
+        ("unshare --mount --propagation slave", 0, ""),
+        ("unshare --mount --propagation private", 0, "does not see the daemon's mounts"),
+        ("", 1000, "rootless"),
+    ],
+)
+def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatch):
+    disk = tmp_path / "a disk"
+    monkeypatch.chdir(tmp_path)
+    with small_disk(disk, MIB):
+        subprocess.run(["mount", "--make-shared", disk], check=True)
+        command = [*start.split(), sys.executable, "-S", "-c", ENGINE, str(uid)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as engine:
+            engine.stdout.readline()
+            found = support.examine(disk / "data/pool", "unix://engine.sock")
+    assert problem in found.problem
+    assert found.kind == ("" if problem else "file")
+
+
+def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tmp_path):
+    found = support.examine(tmp_path, "tcp://127.0.0.1:2375")
+    note, problem = (findings.pool("/data/pool", found, has_data=has_data) for has_data in (False, True))
+    assert (note.level, problem.level) == ("note", "problem")
+    assert "reached over the network" in note.text

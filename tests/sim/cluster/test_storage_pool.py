@@ -1,0 +1,28 @@
+"""What nodes report about their storage pools."""
+
+import json
+import time
+
+from runtime.volumes.pool import support
+from runtime.volumes.pool.report import RECHECK_S
+from tests.support.waiting import wait_until
+
+
+def test_a_node_says_why_it_has_no_pool_until_it_can_have_one_and_makes_none(simulate, monkeypatch):
+    answers = [support.Support(problem="the kernel has no btrfs")]
+    looks = []
+    monkeypatch.setattr(support, "examine", lambda *place: looks.append(place) or answers[-1])
+    cluster = simulate(nodes=1)
+    node = cluster.node(1)
+
+    def show():
+        return json.loads(cluster.cli(1, "node", "info", node.name, "-o", "json").stdout)["storage_pool"]
+
+    assert wait_until(show, 60, "the report") == {"available": False, "kind": "", "message": "the kernel has no btrfs"}
+    answers.append(support.Support("file"))
+    wait_until(lambda: show() == {"available": True, "kind": "file", "message": ""}, 2 * RECHECK_S, "the next report")
+
+    looks.clear()
+    time.sleep(4 * RECHECK_S)
+    assert not looks
+    assert not (node.data_dir / "pool").exists()
