@@ -22,7 +22,7 @@ _DEVICES = Path("/sys/block")
 _FIRST_NUMBER = 4483
 """Far above the devices that other programs get, because a device keeps its ban of discards after its use."""
 _SET_FD, _CLR_FD, _SET_STATUS, _GET_STATUS = 0x4C00, 0x4C01, 0x4C04, 0x4C05
-_SET_CAPACITY, _SET_DIRECT_IO, _ADD = 0x4C07, 0x4C08, 0x4C80
+_SET_CAPACITY, _SET_DIRECT_IO, _SET_BLOCK_SIZE, _ADD = 0x4C07, 0x4C08, 0x4C09, 0x4C80
 _AUTOCLEAR = 4
 _STATUS = struct.Struct("=QQ24x12xI64s112x")
 """``loop_info64``: the file's device and inode, the flags, and the file's name."""
@@ -111,7 +111,8 @@ def _attach_new(stack: ExitStack, file: Path, backing: int) -> Path:
         fcntl.ioctl(descriptor, _CLR_FD)
         raise
     try:
-        # Otherwise each page is cached twice.
+        # Otherwise each page is cached twice. Direct I/O needs blocks as large as the disk's.
+        fcntl.ioctl(descriptor, _SET_BLOCK_SIZE, 4096)
         fcntl.ioctl(descriptor, _SET_DIRECT_IO, 1)
     except OSError as error:
         if error.errno != errno.EINVAL:  # The file's file system has no direct I/O, which only costs memory.

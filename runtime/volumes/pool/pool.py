@@ -173,11 +173,13 @@ class StoragePool:
 
     async def _try_to_open(self) -> None:
         failure = support.examine(self.directory, self._docker_host).problem
-        if not failure:
+        # A database must start even if somebody has removed btrfs-progs.
+        if not failure or self.exists:
             try:
-                self._device = await trio.to_thread.run_sync(self._open)
+                self._device, failure = await trio.to_thread.run_sync(self._open), ""
             except OSError as error:
-                failure = f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error)
+                reason = error.strerror or str(error)
+                failure = failure or (f"{error.filename}: {reason}" if error.filename else reason)
         if failure:
             self._retry_at_s = trio.current_time() + RETRY_S
         self._note_failure(failure)

@@ -117,6 +117,16 @@ async def test_a_node_without_a_pool_can_have_one_again_when_the_cause_is_gone(b
     assert not pool.examine().problem
 
 
+async def test_an_existing_pool_opens_without_the_programs_of_btrfs(btrfs_pool, monkeypatch):
+    earlier = await btrfs_pool()
+    image.unmount(earlier.root)
+    monkeypatch.setattr(image, "MKFS", "removed")
+    pool = StoragePool(earlier.directory, growth=SMALL)
+    await pool.open()
+    assert pool.is_open
+    assert "btrfs-progs is not installed" in pool.examine().problem
+
+
 ENGINE = """
 import os, socket, sys
 listener = socket.socket(socket.AF_UNIX)
