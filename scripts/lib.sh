@@ -112,6 +112,7 @@ ensure_servers() {
   command -v nginx >/dev/null || missing+=(nginx)
   command -v redis-server >/dev/null || missing+=(redis-server)
   compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || missing+=(postgresql)
+  [ -x /usr/sbin/mariadbd ] || missing+=(mariadb-server)
   [ "${#missing[@]}" -eq 0 ] || { [ ! -d /run/systemd/system ] && can_apt_install && apt_install "${missing[@]}"; }
 }
 

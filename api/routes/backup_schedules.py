@@ -1,4 +1,4 @@
-"""Backup schedules of volumes, backups on demand, and the list of stored backups."""
+"""Backup schedules of volumes, backups on demand, and stored backups."""
 
 from __future__ import annotations
 
@@ -7,17 +7,19 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.admission.host_access.dumps import approve_dump, authorise_commands
 from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.http.byte_body import Archive
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Message, Response
+from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import reader_of
+from api.routes.volume_data import MEDIA_TYPES, reader_of
 from api.views.backup import (
     BackupScheduleDetail,
     BackupScheduleItem,
@@ -40,6 +42,10 @@ from consensus.model.backup import (
 )
 from consensus.model.namespace import qualified, short, split
 from consensus.outcomes import BackupStarted
+from consensus.queries.dumps import map_apps
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_or_make_key
+from runtime.volumes.backups.names import parse_name
 from runtime.volumes.gateway import (
     STORED,
 )
@@ -112,9 +118,31 @@ def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> Ba
         **same_fields(BackupTiming, body),
         target=_target(call, body.target, known),
         passphrase_sealed=passphrase,
+        dump=body.dump,
     )
     refuse_problems(spec.problems())
     return spec
+
+
+def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, approve: bool) -> BackupSpec:
+    """Return `spec`, whose volume is a key, with the app and the approval of its dump. Raises InvalidRequest."""
+    volume, dump = call.state.volumes.get(spec.volume), spec.dump
+    if dump is None:
+        return spec
+    if volume is None:
+        raise InvalidRequest(f"volume: there is no volume {spec.volume!r}")
+    call.require(volume.namespace)
+    apps = list(map_apps(call.state, volume.name))
+    if dump.app is None and len(apps) == 1:
+        dump = replace(dump, app=apps[0])
+    # A schedule whose app is gone can still be changed.
+    if dump.app not in apps and (known is None or (known.volume, known.dump) != (volume.name, dump)):
+        raise InvalidRequest(
+            f"dump.app: expected the name of an app that mounts volume {short(volume.name)!r}"
+            f" ({', '.join(apps[:5]) or 'there is none'}), got {dump.app or 'none'}"
+        )
+    spec = replace(spec, dump=dump)
+    return replace(spec, approval=approve_dump(call.state, call.author, spec, None if approve else known))
 
 
 BACKUP_SCHEDULE = Noun(
@@ -138,7 +166,7 @@ async def create(call: Call) -> Response:
     if namespace is not None and "/" not in volume:
         volume = qualified(namespace, volume)
     spec = replace(_spec(call, body), volume=call.resolve_key("volumes", volume))
-    await call.propose(CreateBackupSchedule(spec))
+    await call.propose(CreateBackupSchedule(_complete_dump(call, spec, None, approve=True)))
     return Response(Message(name=short(body.name), message="Backup schedule created successfully"), status=201)
 
 
@@ -148,6 +176,11 @@ async def update(call: Call) -> Response:
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
     spec = replace(_spec(call, body, known.spec), name=known.name)
+    namespace = call.state.volumes[known.spec.volume].namespace
+    if spec.dump is not None and split(spec.volume)[0] in (None, namespace):
+        # The cluster finds the volume's key only when it applies the command, and the dump is checked before.
+        volume = find_or_make_key(map_homes(call.state, "volumes"), namespace, short(spec.volume))
+        spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
     return Response(Message(name=short(known.name), message="Backup schedule updated successfully"))
 
@@ -176,12 +209,26 @@ async def list_backups(call: Call) -> Response:
     return await call.paginate(backups, _stored_item)
 
 
+async def download(call: Call) -> Stream:
+    """Read a stored backup of a schedule: a compressed tar archive or dump. An encrypted one is decrypted."""
+    spec, name = _schedule(call).spec, parse_name(call.path["backup"])
+    if name is None:
+        raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")
+    if name.dump:
+        authorise_commands(call.state, call.identity, spec.volume, None if spec.dump is None else spec.dump.app)
+    node_id = reader_of(call, call.state.volumes[spec.volume], call.query.text("node"))
+    pieces = call.deps.volumes.read_stored(node_id, spec.name, name.text)
+    call.note()
+    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[name.compression])
+
+
 def _stored_item(backup: StoredBackup) -> StoredItem:
     return StoredItem(backup.name, backup.size_bytes)
 
 
 _SCHEDULE = Subject("backup_schedules", "name")
 _PATH = "/backup-schedules"
+_NODE = Parameter("node", description="the node that reads the target if the volume's own node is gone")
 ROUTES = (
     make_list_route(BACKUP_SCHEDULE, _PATH, "backup_schedules.list_schedules", "List the backup schedules."),
     Route(
@@ -236,9 +283,20 @@ ROUTES = (
         access=Access.VIEW,
         permission="volumes:read",
         handler=list_backups,
-        parameters=(Parameter("node", description="the node that reads the target if the volume's own node is gone"),),
+        parameters=(_NODE,),
         listing=Listing("backups", StoredItem),
         owner=_SCHEDULE,
+    ),
+    Route(
+        method="GET",
+        path=_PATH + "/{name}/backups/{backup}",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=download,
+        parameters=(_NODE,),
+        owner=_SCHEDULE,
+        media_type=MEDIA_TYPES["zstd"],
+        batchable=False,
     ),
 )
 NOUNS = (BACKUP_SCHEDULE,)

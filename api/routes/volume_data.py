@@ -22,6 +22,7 @@ from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
+from api.routes.stored_dumps import choose_backup, is_dump, restore_dump
 from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
 from api.views.volume import VolumeItem, users_by_volume, volume_item
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
@@ -38,7 +39,6 @@ from runtime.volumes.gateway import (
     COPY,
     FETCH,
     RESTORE_STORED,
-    STORED,
     USAGE,
     CopyRequest,
     FetchRequest,
@@ -204,7 +204,10 @@ async def sync(call: Call) -> Response:
 
 
 async def restore_stored(call: Call) -> Response:
-    """Replace the data of a volume by a scheduled backup, by default the newest."""
+    """Replace the data of a volume by a scheduled backup, by default the newest.
+
+    An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must run.
+    """
     volume, body = _find(call), await call.decode_body(RestoreBody)
     key = call.resolve_key("backup_schedules", body.schedule)
     schedule = call.state.backup_schedules.get(key)
@@ -212,12 +215,11 @@ async def restore_stored(call: Call) -> Response:
         raise InvalidRequest(f"schedule: there is no backup schedule {body.schedule!r}")
     call.require(call.state.volumes[schedule.spec.volume].namespace)
     node_id, backup = reader_of(call, volume, body.node), body.backup
+    if is_dump(schedule.spec, backup):
+        backup, loaded = await restore_dump(call, schedule.spec, volume, node_id, backup)
+        return _done(call, volume.name, node_id, loaded, f"Dump {backup} restored")
     _refuse_users(call, volume, node_id)
-    if backup is None:
-        stored = await call.deps.nodes.call(node_id, STORED, key)
-        if not stored:
-            raise Conflict(f"schedule {body.schedule!r} has no backup that node {node_id} can read")
-        backup = stored[0].name
+    backup = backup or await choose_backup(call, schedule.spec, node_id)
     fill = partial(call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(key, backup, volume.name))
     return await _restored(call, volume, node_id, fill, f"Volume restored from {backup}")
 

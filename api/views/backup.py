@@ -13,6 +13,7 @@ from consensus.model.backup import (
     BackupSpec,
     BackupTiming,
     DirectoryTarget,
+    Dump,
     S3Place,
     S3Target,
 )
@@ -37,10 +38,15 @@ class ScheduleBody(BackupTiming, frozen=True, kw_only=True, omit_defaults=True, 
     Attributes:
         passphrase: encrypts the backups. It is never returned. A change without it keeps the stored one; "" turns
             encryption off.
+        dump: if given, the backups are the output of a command, and not archives of the volume's files.
+        approve: whether the dump's commands may have the access to its node that the app has now, also if they do not
+            change. New commands always get it. The user must have that access.
     """
 
     target: DirectoryTarget | S3Body
     passphrase: str | None = None
+    dump: Dump | None = None
+    approve: bool = False
 
 
 class BackupResultItem(Struct, frozen=True, kw_only=True):
@@ -68,6 +74,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         namespace: that of the volume.
+        contents: ``files``, or the kind of its dumps: ``postgres``, ``mysql``, ``redis`` or ``custom``.
         status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
         failures: the number of failed backups since the last one that succeeded.
         skipped: the last backup that was left out, and why.
@@ -78,6 +85,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
     volume: str
     schedule: str
     time_zone: str
+    contents: str
     target: str
     encrypted: bool
     suspended: bool
@@ -130,6 +138,7 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         volume=short(spec.volume),
         schedule=spec.schedule,
         time_zone=spec.time_zone,
+        contents="files" if spec.dump is None else spec.dump.kind,
         target=_target_text(spec),
         encrypted=spec.passphrase_sealed is not None,
         suspended=spec.suspended,
@@ -159,7 +168,7 @@ def _without_secrets(spec: BackupSpec) -> ScheduleBody:
     if isinstance(target, S3Target):
         target = S3Body(**same_fields(S3Place, target))
     fields = {**same_fields(BackupTiming, spec), "name": short(spec.name), "volume": short(spec.volume)}
-    return ScheduleBody(**fields, target=target)
+    return ScheduleBody(**fields, target=target, dump=spec.dump)
 
 
 def _result_item(result: BackupResult) -> BackupResultItem:

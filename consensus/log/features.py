@@ -121,7 +121,7 @@ from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
-from consensus.model.backup import S3Target
+from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.certificate import Certificate
 from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
@@ -384,6 +384,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (UpdateUser, "revoke_keys"): 4,
     (ImageScan, "unidentified"): UNIDENTIFIED_ARCHIVES,
     (Volume, "access"): 4,
+    (BackupSpec, "dump"): 4,
+    (BackupSpec, "approval"): 4,
     (S3Target, "guarded"): 4,
     (S3Target, "addressing_style"): 4,
     (EmailTarget, "oauth2"): 4,

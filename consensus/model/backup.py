@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
-from consensus.model.namespace import Reference
+from consensus.model.namespace import Name, Reference
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.schedule import schedule_problems
 from consensus.model.urls import url_problems
@@ -16,6 +16,7 @@ from consensus.model.urls import url_problems
 _ENDPOINT = re.compile(r"(?i:https?)://[^/?#@]+/?")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 _MAX_PREFIX = 512
+_Script = Annotated[str, Meta(max_length=16_384)]
 
 
 class DirectoryTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="type", tag="directory"):
@@ -93,6 +94,48 @@ class Retention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         yield from duration_problems(self, ("age",), positive=("age",))
 
 
+class Dump(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A command whose output is stored in place of the volume's files. It runs in the container of an app.
+
+    Attributes:
+        app: an app that mounts the volume; by default the only one.
+        preset: the commands for PostgreSQL, for MySQL and MariaDB, or for Redis and Valkey.
+        command: in place of a preset, a shell command that prints the dump.
+        restore_command: the shell command that reads a dump of `command` from its input.
+    """
+
+    app: Name | None = None
+    preset: Literal["postgres", "mysql", "redis"] | None = None
+    command: _Script = ""
+    restore_command: _Script = ""
+
+    @property
+    def kind(self) -> str:
+        """Which commands can load the dumps: the name of the preset, or ``custom``."""
+        return self.preset or "custom"
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        for name, script in (("command", self.command), ("restore_command", self.restore_command)):
+            if self.preset is not None and script:
+                yield name, "expected either a preset or commands, not both"
+            elif self.preset is None and not script.strip():
+                yield name, "expected a preset, or both a command and a restore_command"
+            elif "\0" in script:
+                yield name, "expected text without NUL"
+
+
+class DumpApproval(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the commands of a dump may reach, by the rights of the user who wrote them.
+
+    Attributes:
+        powers: the app's access to its node at that time (`list_powers`), if the user had power over nodes.
+        confined: whether the user could run commands only in some namespaces, and so not on every process engine.
+    """
+
+    powers: list[str] = field(default_factory=list)
+    confined: bool = False
+
+
 class BackupTiming(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The settings of a backup schedule that are stored as the user gave them.
 
@@ -120,11 +163,13 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
     """A backup schedule's settings as the cluster stores them.
 
     `passphrase_sealed` is the passphrase that encrypts the backups. It is encrypted itself, and only members can
-    decrypt it. None: backups are not encrypted.
+    decrypt it. None: backups are not encrypted. Without a `dump`, the backups are archives of the volume's files.
     """
 
     target: Target
     passphrase_sealed: bytes | None = None
+    dump: Dump | None = None
+    approval: DumpApproval = field(default_factory=DumpApproval)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""
@@ -132,6 +177,8 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
         yield from duration_problems(self, ("timeout",), positive=("timeout",))
         yield from ((f"keep.{name}", text) for name, text in self.keep.problems())
         yield from ((f"target.{name}", text) for name, text in self.target.problems())
+        if self.dump is not None:
+            yield from ((f"dump.{name}", text) for name, text in self.dump.problems())
 
 
 class BackupRun(Struct, frozen=True, kw_only=True):

@@ -32,10 +32,12 @@ from runtime.node.former_nodes import FormerNodes
 from runtime.node.vitals import VitalsSampler
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
+from runtime.volumes.backups.dump_restores import DumpRestores
+from runtime.volumes.backups.dumps import DumpCommands
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
-from runtime.volumes.gateway import VolumeGateway
+from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
 from runtime.volumes.mirrors.node import NodeMirrors
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.place import find_directory
@@ -133,12 +135,16 @@ class ContainerParts:
             proposer=core.proposer,
             caught_up=caught_up,
         )
+        dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
         backups = VolumeBackups(
             volume_data,
             state=lambda: fsm.state,
             unseal=keys.member_keys.unseal,
             urls=urls,
+            commands=dump_commands,
         )
+        self.dump_restores = DumpRestores(backups, dump_commands, self.agent.volumes)
+        core.nodes.serve(RESTORE_DUMP, self.dump_restores.restore)
         self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         self.mirrors = NodeMirrors(
@@ -167,6 +173,7 @@ class ContainerParts:
             Part("backups", self.backup_runner.run),
             Part("volume-copies", self.mirrors.run),
             Part("copy-watch", self.copy_watch.run),
+            Part("dump-restores", self.dump_restores.run),
             Part("usage-history", self.usage.run),
             Part("kept-logs", self.kept_logs.run),
             *([] if self.volume_watch is None else [Part("volume-watch", self.volume_watch.run)]),

@@ -508,10 +508,12 @@ class Engine(Protocol):
         env: Mapping[str, str] | None = None,
         user: str = "",
         workdir: str = "",
+        kill_at_end: bool = False,
     ) -> AbstractAsyncContextManager[ExecStream]:
         """Run a command with its input and output open. Leaving the context closes the connection.
 
         `user` and `workdir` are by default those of the container. InvalidSpec, if the command cannot have them.
+        With `kill_at_end`, a command that still runs then is killed, before it sees the end of its input.
         """
 
     def read_files(self, engine_id: str, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:

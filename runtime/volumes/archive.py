@@ -29,6 +29,11 @@ PIECE_BYTES = 256 * 1024
 _GZIP_LEVEL = 1
 """The fastest level. Level 6, the default, saves a few percent and takes three times as long."""
 _GZIP, _ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
+DUMP_MARKS: Mapping[Compression, bytes] = {
+    "zstd": b"\x50\x2a\x4d\x18\x0d\0\0\0hivemind-dump",
+    "gzip": b"\x1f\x8b\x08\x10\0\0\0\0\0\xffhivemind-dump\0\x03\0" + bytes(8),
+}
+"""What stored dumps begin with: a skippable frame of zstd, and an empty member of gzip with a comment."""
 _PACKED_BYTES = 1024
 """How much of a zstd frame is decompressed at a time. 4 bytes can stand for 128 KiB of zeros."""
 _HOLE = bytes(64 * 1024)
@@ -76,7 +81,7 @@ def write_archive(root: Path, write: Callable[[bytes], None], compression: Compr
     inode = _inode(root)
     try:
         with (
-            _compressor(sink, compression) as packed,
+            open_compressor(sink, compression) as packed,
             tarfile.open(fileobj=packed, mode="w|", bufsize=PIECE_BYTES) as tar,
         ):
             waiting = ["."]
@@ -109,8 +114,11 @@ def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
         ArchiveError: the archive is damaged, truncated or not a tar, or one of its names leads out of `root`.
         OSError: the disk is full or failed.
     """
-    with _archive_errors():
-        plain = _decompressor(read)
+    source = Peekable(read)
+    if any(source.peek(len(mark)).startswith(mark) for mark in DUMP_MARKS.values()):
+        raise ArchiveError("this is a dump, not an archive of files: `volume backup-schedule restore` loads dumps")
+    with translate_archive_errors():
+        plain = open_decompressor(source)
         with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
             # As the filter "fully_trusted", which Debian 12's Python does not have.
             tar.extraction_filter = lambda member, _: member
@@ -129,14 +137,15 @@ def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
 
 def check_archive(read: IO[bytes]) -> None:
     """Read an archive to its end, and compare its checksum. Raises ArchiveError, and the errors of `read`."""
-    with _archive_errors():
-        plain = _decompressor(read)
+    with translate_archive_errors():
+        plain = open_decompressor(Peekable(read))
         while plain.read(PIECE_BYTES):
             pass
 
 
 @contextmanager
-def _archive_errors() -> Iterator[None]:
+def translate_archive_errors() -> Iterator[None]:
+    """Raise the errors of tar and of the decompressors as ArchiveError."""
     try:
         yield
     except (tarfile.TarError, EOFError, zlib.error, zstandard.ZstdError, gzip.BadGzipFile) as error:
@@ -237,20 +246,20 @@ def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, dict[str, by
             os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
 
 
-def _compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
+def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
+    """Return a file that compresses into `sink`, with a checksum. Closing it leaves `sink` open."""
     if compression == "zstd":
         writer = zstandard.ZstdCompressor(level=3, write_checksum=True).stream_writer(sink, closefd=False)
         return cast(IO[bytes], writer)
     return cast(IO[bytes], gzip.GzipFile(fileobj=sink, mode="wb", compresslevel=_GZIP_LEVEL, mtime=0))
 
 
-def _decompressor(read: IO[bytes]) -> IO[bytes]:
+def open_decompressor(ahead: Peekable) -> IO[bytes]:
     """Detect the compression by the first bytes.
 
     Raises:
         ArchiveError: neither gzip nor zstd. A plain tar is rejected, because it has no checksum.
     """
-    ahead = _Ahead(read)
     start = ahead.peek(4)
     if start.startswith(_GZIP):
         return cast(IO[bytes], gzip.GzipFile(fileobj=cast(BinaryIO, ahead), mode="rb"))
@@ -318,7 +327,7 @@ class _Sink:
 class _ZstdReader:
     """Reads a single zstd frame, and rejects data after it. zstandard's own reader does not notice truncated frames."""
 
-    def __init__(self, inner: _Ahead) -> None:
+    def __init__(self, inner: Peekable) -> None:
         self._inner = inner
         self._frame = zstandard.ZstdDecompressor().decompressobj()
         self._packed = memoryview(b"")
@@ -340,7 +349,7 @@ class _ZstdReader:
         return plain
 
 
-class _Ahead:
+class Peekable:
     """A reader whose next bytes can be peeked at."""
 
     def __init__(self, inner: IO[bytes]) -> None:

@@ -9,6 +9,7 @@ from msgspec import Struct
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.peers.pieces import Download, declare_download, declare_upload
 from runtime.peers.responses import ErrorFamily
+from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.folder_plan import SyncReport
@@ -64,6 +65,13 @@ class RestoreStoredRequest(Struct, frozen=True):
     volume: str
 
 
+class ReadStoredRequest(Struct, frozen=True):
+    """Read `backup` of `schedule`."""
+
+    schedule: str
+    backup: str
+
+
 class SyncRequest(Struct, frozen=True):
     """Copy the edits of a client's folder to the volume, or with `dry_run` only list them."""
 
@@ -79,6 +87,9 @@ ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS
 STORED = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
 """The stored backups of a schedule, newest first."""
 RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, VolumeContents, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+"""Handled by `DumpRestores`."""
+READ_STORED = declare_download("volume.read_stored", ReadStoredRequest, VOLUME_ERRORS)
 BACKUP = declare_download("volume.backup", BackupRequest, VOLUME_ERRORS)
 RESTORE = declare_upload("volume.restore", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
 SYNC = declare_upload("volume.sync", SyncRequest, SyncReport, VOLUME_ERRORS, ArchiveRefused)
@@ -100,6 +111,7 @@ class VolumeGateway:
         nodes.serve(ARRIVED, _ignore_arrival)
         nodes.serve(STORED, backups.stored)
         nodes.serve(RESTORE_STORED, lambda request: backups.restore(request.schedule, request.backup, request.volume))
+        nodes.serve_streaming(READ_STORED, lambda request: backups.read(request.schedule, request.backup))
         nodes.serve_streaming(BACKUP, self._pack)
         nodes.serve_streaming(RESTORE, local.restore)
         nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))
@@ -118,6 +130,10 @@ class VolumeGateway:
         The iterator raises VolumeError if the archive is incomplete.
         """
         return self._nodes.call_streaming(node_id, BACKUP, BackupRequest(name, compression, kept=kept))
+
+    def read_stored(self, node_id: str, schedule: str, backup: str) -> Download:
+        """Open a stored backup of a schedule, which the node reads from the target and decrypts."""
+        return self._nodes.call_streaming(node_id, READ_STORED, ReadStoredRequest(schedule, backup))
 
     async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         """Replace the contents of the volume with those of an archive, once all of `pieces` has been read."""

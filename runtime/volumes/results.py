@@ -7,6 +7,7 @@ VolumeError
 ├── VolumeBusy           temporary: another operation uses the volume
 ├── ArchiveRefused       the archive is incomplete or damaged, or the directory changed while it was read
 ├── VolumeStorageFull    temporary: the disk of the volume's node has no room
+├── DumpFailed           the command that makes or loads a dump has failed, or could not run
 ├── BackupMissing        there is no such schedule, or no backup of that name
 └── BackupStoreFailed    the store of scheduled backups does not answer, or refuses
 """
@@ -38,7 +39,7 @@ class ArrivedData(VolumeContents, frozen=True, omit_defaults=True):
 
 
 class StoredBackup(Struct, frozen=True):
-    """An archive that a backup schedule made and that is still in its store."""
+    """An archive or a dump that a backup schedule made and that is still in its store."""
 
     name: str
     size_bytes: int
@@ -74,6 +75,10 @@ class VolumeStorageFull(VolumeError):
     code: ClassVar[str] = "full"
 
 
+class DumpFailed(VolumeError):
+    code: ClassVar[str] = "dump"
+
+
 class BackupMissing(VolumeError):
     code: ClassVar[str] = "no_backup"
 
@@ -89,6 +94,7 @@ KINDS = (
     VolumeBusy,
     ArchiveRefused,
     VolumeStorageFull,
+    DumpFailed,
     BackupMissing,
     BackupStoreFailed,
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 
 import trio
 
@@ -25,7 +25,7 @@ class ThreadReader:
         return data
 
 
-async def in_turn(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
+async def in_turn(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Reads `pieces` in a thread."""
     while piece := await trio.to_thread.run_sync(next, pieces, b""):
         yield piece

@@ -53,7 +53,7 @@ from api.views.node import ConditionView, _Node
 from api.views.service import EndpointDetail, ServiceDetail
 from api.views.volume import VolumeItem
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import DirectoryTarget, Retention
+from consensus.model.backup import DirectoryTarget, Dump, Retention
 from consensus.model.health_check import HttpProbe, TcpProbe
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.mounts import VolumeMount
@@ -142,6 +142,7 @@ GO: Names = {
     DirectoryTarget: "BackupTarget",
     S3Body: "BackupTarget",
     Retention: "BackupRetention",
+    Dump: "BackupDump",
     JobDetail: "Job",
     KeptRuns: "JobHistory",
     RunDetail: "Run",

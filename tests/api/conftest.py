@@ -310,6 +310,7 @@ class FakeNodes:
             volumes.FETCH: lambda node, request: world.volumes.fetch(node, *astuple(request)),
             volumes.ARRIVED: lambda node, name: world.volumes.arrived(node, name),
             volumes.STORED: lambda node, name: world.volumes.stored(node, name),
+            volumes.RESTORE_DUMP: lambda node, request: world.volumes.restore_dump(node, request),
             volumes.RESTORE_STORED: lambda node, request: world.volumes.restore_stored(node, *astuple(request)),
         }
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.mirrors.services import MirrorStatus
 from runtime.volumes.results import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere, VolumeUnreachable
@@ -19,6 +20,7 @@ class FakeVolumes:
         self.held: dict[tuple[str, str], bytes] = {}
         self.backups: dict[str, dict[str, bytes]] = {}
         self.arrivals: list[tuple[str, str]] = []
+        self.loaded: list[tuple[str, str, str]] = []
         self.fault: Exception | None = None
         self.most_waiting = 0
         self.engine_name = ""
@@ -91,6 +93,17 @@ class FakeVolumes:
         if rounds is None:
             await trio.sleep_forever()
         return {key: status for key, status in (rounds or {}).items() if key in keys}
+
+    @asynccontextmanager
+    async def read_stored(self, node_id: str, schedule: str, backup: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        send, receive = trio.open_memory_channel[bytes](1)
+        send.send_nowait(self.backups[schedule][backup])
+        send.close()
+        yield receive
+
+    async def restore_dump(self, node_id: str, request: RestoreDumpRequest) -> VolumeContents:
+        self.loaded.append((node_id, request.app, request.backup))
+        return VolumeContents(len(self.backups[request.schedule][request.backup]), 0)
 
     async def arrived(self, node_id: str, name: str) -> None:
         self.arrivals.append((node_id, name))

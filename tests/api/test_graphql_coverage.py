@@ -97,6 +97,7 @@ WITHOUT = {
     "GET /containers/{container_id}/files": BYTES,
     "GET /jobs/{name}/runs/{run_id}/logs": BYTES,
     "GET /backup-schedules/{name}/backups": "a node lists the backup store at each call",
+    "GET /backup-schedules/{name}/backups/{backup}": BYTES,
     "GET /volumes/{volume_name}/backup": BYTES,
     "GET /kept-copies/{copy_id}/backup": BYTES,
     "GET /cluster/backup": BYTES,

@@ -31,6 +31,7 @@ STREAMED = {
     "GET /jobs/{}/runs/{}/logs",
     "GET /volumes/{}/backup",
     "GET /kept-copies/{}/backup",
+    "GET /backup-schedules/{}/backups/{}",
     "PUT /volumes/{}/restore",
     "PUT /volumes/{}/sync",
     "GET /cluster/backup",

@@ -70,6 +70,30 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     expect(page.get_by_text("files restored")).to_be_visible()
 
 
+def test_a_dump_is_scheduled_and_downloaded(open_page: Any, cluster: Any, tmp_path: Any) -> None:
+    mounts = [{"name": "dumped", "mount_path": "/data"}]
+    with cluster.client(1) as client:
+        app = {"name": "dumped", "image": "busybox", "command": ["sleep", "1000"], "volumes": mounts}
+        client.post("/api/deploy", json=app).raise_for_status()
+        wait_until(lambda: client.get("/api/volumes/dumped").json()["data"]["used_by"], 30)
+    page = open_page("volumes/dumped")
+    page.get_by_role("button", name="Schedule backups").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Contents").select_option("custom")
+    dialog.get_by_label("Dump command").fill("echo rows")
+    dialog.get_by_label("Restore command").fill("cat")
+    dialog.get_by_label("Destination").select_option("directory")
+    dialog.get_by_label("Directory", exact=True).fill(str(tmp_path))
+    dialog.get_by_role("button", name="Schedule backups").click()
+    page.get_by_role("button", name="Back up now").click()
+    expect(page.get_by_role("table", name="schedules").get_by_text("succeeded")).to_be_visible()
+    page.get_by_role("button", name="Get backup").click()
+    with page.expect_download() as download:
+        dialog.get_by_role("button", name="Get backup").click()
+    (stored,) = (tmp_path / "dumped").glob("*.custom.dump.zst")
+    assert (download.value.suggested_filename, download.value.path().read_bytes()) == (stored.name, stored.read_bytes())
+
+
 def test_missing_data_is_reset_and_its_copy_is_restored(open_page: Any, cluster: Any, tmp_path: Any) -> None:
     def wait_for(status: str) -> None:
         wait_until(lambda: client.get("/api/volumes/rows").json()["data"]["status"] == status, 60)

@@ -28,10 +28,8 @@ IMAGES = {
 PROGRAMS = {
     "helm template": "hivemind helm template",
     "htpasswd -nB ann": "echo ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=",
-    "--name dump --image postgres:17": "--name dump --image busybox",
-    "--name load --image postgres:17": "--name load --image busybox",
-    "pg_dump -Fc -f /dumps/new shop && mv /dumps/new /dumps/shop.dump": "echo rows > dumps/shop.dump",
-    "pg_restore --clean --if-exists --single-transaction -d shop /dumps/shop.dump": "grep rows dumps/shop.dump",
+    # IMAGES has replaced the name of the preset by then.
+    "--dump hivemind/whoami": "--dump-command 'echo rows' --restore-command 'grep rows'",
 }
 """Others, which this machine may lack, by what does the same."""
 GIVEN = {
@@ -49,7 +47,7 @@ GIVEN = {
     "machines": "hivemind run --name db -n shop hivemind/whoami",
     "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf",
     "volume-backups": """
-        echo secret | tee key.txt password.txt
+        echo secret > key.txt
         hivemind run --name db -n shop -v data:/data hivemind/whoami
     """,
 }

@@ -372,6 +372,7 @@ class FakeEngine:
         env: Mapping[str, str] | None = None,
         user: str = "",
         workdir: str = "",
+        kill_at_end: bool = False,
     ) -> AsyncIterator[ExecStream]:
         await self._call("exec_stream", engine_id)
         yield FakeCat(self._call)

@@ -21,6 +21,7 @@ from tests.support.images import busybox_layer, image_archive, image_config
 from tests.support.postgres import find_postgres
 
 NGINX_IMAGE, REDIS_IMAGE, POSTGRES_IMAGE = "nginx:local", "redis:local", "postgres:official"
+MARIADB_IMAGE, MARIADB = "mariadb:local", Path("/usr/sbin/mariadbd")
 
 _REDIS_ENTRYPOINT = """#!/bin/sh
 set -e
@@ -43,12 +44,29 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
   [ -n "$POSTGRES_PASSWORD" ] || { echo "Error: superuser password is not specified." >&2; exit 1; }
   umask 077
   echo "$POSTGRES_PASSWORD" > /tmp/.password
-  initdb -D "$PGDATA" -U postgres --pwfile=/tmp/.password --auth=scram-sha-256 --locale=C -E UTF8 --no-sync
+  initdb -D "$PGDATA" -U "${POSTGRES_USER:-postgres}" --pwfile=/tmp/.password \\
+    --auth=scram-sha-256 --locale=C -E UTF8 --no-sync
   rm /tmp/.password
   echo "host all all all scram-sha-256" >> "$PGDATA/pg_hba.conf"
 fi
 unset POSTGRES_PASSWORD
 exec "$@" -h '*'
+"""
+_MARIADB_ENTRYPOINT = """#!/bin/sh
+set -e
+if [ ! -d /var/lib/mysql/mysql ]; then
+  chown mysql /var/lib/mysql
+  mariadb-install-db --user=mysql --datadir=/var/lib/mysql --force --skip-test-db \\
+    --auth-root-authentication-method=normal
+  "$@" --skip-networking &
+  until mariadb -e '' 2>/dev/null; do sleep 0.2; done
+  if [ -n "$MARIADB_ROOT_PASSWORD_FILE" ]; then root=$(cat "$MARIADB_ROOT_PASSWORD_FILE"); else root=random-$RANDOM; fi
+  mariadb -e "DELETE FROM mysql.global_priv WHERE user = ''; FLUSH PRIVILEGES; CREATE DATABASE $MYSQL_DATABASE;
+    CREATE USER $MYSQL_USER IDENTIFIED BY '$MYSQL_PASSWORD'; GRANT ALL ON $MYSQL_DATABASE.* TO $MYSQL_USER;
+    ALTER USER root@localhost IDENTIFIED BY '$root'; SHUTDOWN"
+  wait
+fi
+exec "$@"
 """
 
 
@@ -104,8 +122,37 @@ def redis_archive(name: str = REDIS_IMAGE) -> bytes:
     return image_archive(name, layer, image_config(layer, process))
 
 
-def postgres_archive(name: str = POSTGRES_IMAGE) -> bytes:
-    """A new database gets the superuser's password from POSTGRES_PASSWORD or the file POSTGRES_PASSWORD_FILE."""
+def mariadb_archive(name: str = MARIADB_IMAGE) -> bytes:
+    """A new server gets MYSQL_DATABASE, MYSQL_USER and MYSQL_PASSWORD. The password of root is in the file
+    MARIADB_ROOT_PASSWORD_FILE, or else random. Needs the Debian package `mariadb-server`."""
+    layer = program_layer(
+        [MARIADB, *(f"/usr/bin/{name}" for name in ("mariadb", "mariadb-dump", "my_print_defaults"))],
+        copied=[
+            "/usr/bin/mariadb-install-db",
+            *filter(Path.exists, map(Path, ("/usr/share/mysql", "/usr/share/mariadb"))),
+        ],
+        users={"mysql": 999},
+        folders={"var/lib/mysql": 999, "run/mysqld": 999, "usr/lib/mysql/plugin": 0},
+        links={"usr/sbin/mysqld": "mariadbd"},
+        texts={
+            "usr/local/bin/docker-entrypoint.sh": _MARIADB_ENTRYPOINT,
+            "etc/mysql/my.cnf": "[mariadbd]\nuser=mysql\ninnodb_log_file_size=8M\ninnodb_buffer_pool_size=32M\n",
+        },
+    )
+    process = {
+        "Entrypoint": ["docker-entrypoint.sh"],
+        "Cmd": ["mariadbd"],
+        "Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin"],
+        "Volumes": {"/var/lib/mysql": {}},
+    }
+    return image_archive(name, layer, image_config(layer, process))
+
+
+def postgres_archive(name: str = POSTGRES_IMAGE, *, clients: Iterable[str] = ()) -> bytes:
+    """A new database gets the superuser's password from POSTGRES_PASSWORD or the file POSTGRES_PASSWORD_FILE.
+
+    `clients` are more of PostgreSQL's programs, such as psql.
+    """
     server = find_postgres()
     assert server is not None, "PostgreSQL is not installed"
     share = Path("/usr/share/postgresql") / server.name
@@ -116,6 +163,7 @@ def postgres_archive(name: str = POSTGRES_IMAGE) -> bytes:
             "/usr/bin/setpriv",
             server / "bin/postgres",
             server / "bin/initdb",
+            *(server / "bin" / client for client in clients),
             *modules,
         ],
         copied=[share],

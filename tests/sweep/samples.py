@@ -109,6 +109,7 @@ class Samples:
             "PipelineCache": ({"paths": ["/cache"]},),
             "CommitStatus": ({"type": "gitea", "secret": "login", "api_url": stand_ins.git},),
             "OAuth2Client": ({"token_url": stand_ins.git, "client_id": "app"},),
+            "Dump": ({"preset": "redis"}, {"command": "echo rows", "restore_command": "cat"}),
             "DirectoryTarget": ({"path": BACKUPS},),
             "S3Body": (
                 {"bucket": "backups", "endpoint": stand_ins.http, "access_key_id": "a", "secret_access_key": "b"},

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.admission.host_access.dumps import authorise_schedule
 from api.admission.host_access.fields import Finding, find_restricted
 from api.admission.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
 from api.admission.host_access.programs import (
@@ -237,6 +238,15 @@ def _write_schedule(
     A target that stays is checked, too: other fields decide what is written there, and what is deleted.
     """
     authorise_values(state, author, map_homes(state, "volumes")(command.spec.volume) or "", command.spec)
+    authorise_schedule(state, author.identity, command.spec)
+    known = state.backup_schedules.get(command.spec.name)
+    if known is not None and isinstance(command, commands.UpdateBackupSchedule):
+        authorise_schedule(state, author.identity, known.spec)
+
+
+def _trigger_backup(state: State, author: Author, command: commands.TriggerBackup) -> None:
+    if (schedule := state.backup_schedules.get(command.name)) is not None:
+        authorise_schedule(state, author.identity, schedule.spec)
 
 
 def _write_service(state: State, author: Author, command: commands.CreateService | commands.UpdateService) -> None:
@@ -282,6 +292,7 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.CreateVolume: _create_volume,
     commands.CreateBackupSchedule: _write_schedule,
     commands.UpdateBackupSchedule: _write_schedule,
+    commands.TriggerBackup: _trigger_backup,
     commands.CreateService: _write_service,
     commands.UpdateService: _write_service,
 }

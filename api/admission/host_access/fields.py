@@ -15,7 +15,7 @@ from api.admission.host_access import values
 from api.admission.host_access.values import Objections, Scene
 from consensus.model.app_spec import AppSpec, Port, VirtualPort, VirtualService
 from consensus.model.autoscale import Autoscale
-from consensus.model.backup import BackupSpec, DirectoryTarget, Retention, S3Target
+from consensus.model.backup import BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention, S3Target
 from consensus.model.commit_status import CommitStatus
 from consensus.model.container_settings import LogRotation, Ulimit
 from consensus.model.dependency import Dependency
@@ -167,9 +167,12 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     # The API sets both. The sealed options differ from `mount_options` only in passwords without commas.
     ServerAccess: _all(CONFINED, "options_sealed guarded"),
     BackupSpec: {
-        "target": CONFINED,
+        **_all(CONFINED, "target dump approval"),
         **_all(FREE, "name volume schedule time_zone compression keep suspended timeout passphrase_sealed"),
     },
+    # Only who may run commands in the app writes a dump, and the API sets its approval: see dumps.py.
+    Dump: _all(CONFINED, "app preset command restore_command"),
+    DumpApproval: _all(CONFINED, "powers confined"),
     DirectoryTarget: {"path": Rule(reserved=values.node_directory)},
     S3Target: {
         "bucket": Rule(reserved=values.s3_credentials),

@@ -97,19 +97,20 @@ def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
 
 def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
     """Raise PermissionDenied unless the user may change, by `what`, what the containers of a stored spec run."""
-    _authorise_power(state, author, spec, what)
+    authorise_power(state, author, spec, what)
     authorise_engine(state, author, spec, what)
 
 
 def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
     """Raise PermissionDenied unless the user may run commands in the containers of `task`, copy files or connect."""
     spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
-    _authorise_power(state, author, spec, what)
+    authorise_power(state, author, spec, what)
     if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
         raise _unconfined(what, node, spec.namespace)
 
 
-def _authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+def authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+    """Raise PermissionDenied if the containers of `spec` have power over their node that the user has not."""
     if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
         raise _guarded(what, spec, powers.values())
 

@@ -49,6 +49,16 @@ class SyncArchiveMethods(SyncOperations):
         """Read a kept copy of a volume, as `backup_volume` reads the volume."""
         return self.download(f"/kept-copies/{path_part(copy_id)}/backup", compression=compression)
 
+    def read_stored_backup(
+        self,
+        schedule: str,
+        backup: str,
+        *,
+        node: str | None = None,
+    ) -> AbstractContextManager[Iterator[bytes]]:
+        """Read a stored backup of a schedule, piece by piece: a compressed tar archive or dump, without encryption."""
+        return self.download(f"/backup-schedules/{path_part(schedule)}/backups/{path_part(backup)}", node=node)
+
     def build_image(
         self,
         image: str,

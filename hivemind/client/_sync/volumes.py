@@ -73,7 +73,10 @@ class SyncVolumeMethods(SyncOperations):
     def restore_volume_from(
         self, name: str, schedule: str, *, backup: str | None = None, node: str | None = None
     ) -> models.VolumeData:
-        """Replace the data of a volume by a scheduled backup, by default the newest."""
+        """Replace the data of a volume by a scheduled backup, by default the newest.
+
+        An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must run.
+        """
         body = given({"schedule": schedule, "backup": backup, "node": node})
         return typed(self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
 

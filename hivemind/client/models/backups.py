@@ -14,6 +14,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
 
     Attributes:
         namespace: that of the volume.
+        contents: ``files``, or the kind of its dumps: ``postgres``, ``mysql``, ``redis`` or ``custom``.
         status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
         failures: the number of failed backups since the last one that succeeded.
         skipped: the last backup that was left out, and why.
@@ -37,6 +38,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
     failures: int = 0
     skipped: str = ""
     next_backup_at: datetime | None = None
+    contents: str = ""
 
 
 class BackupResult(Struct, frozen=True, kw_only=True):

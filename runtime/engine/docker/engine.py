@@ -397,14 +397,22 @@ class DockerEngine:
         env: Mapping[str, str] | None = None,
         user: str = "",
         workdir: str = "",
+        kill_at_end: bool = False,
     ) -> AsyncIterator[DockerExecStream]:
         with translated(RUNNING_ERRORS):
-            container = self._docker.containers.container(engine_id)
+            container, mark = self._docker.containers.container(engine_id), secrets.token_hex(8)
+            env = {**(env or {}), MARK: mark} if kill_at_end else env
             exec_ = await container.exec(
                 command, stdin=True, tty=tty, environment=env, user=user, workdir=workdir or None
             )
             async with exec_.start() as stream:
-                yield DockerExecStream(exec_, stream, tty=tty)
+                command_stream = DockerExecStream(exec_, stream, tty=tty)
+                try:
+                    yield command_stream
+                finally:
+                    if kill_at_end and not command_stream.has_exited:
+                        with anyio.CancelScope(shield=True):
+                            await kill_marked(container, exec_, mark, children_first=True)
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:

@@ -36,13 +36,14 @@ async def exit_code_after_eof(exec_: Exec) -> int | None:
 
 
 class DockerExecStream:
-    """An `ExecStream` on an upgraded connection."""
+    """An `ExecStream` on an upgraded connection. `has_exited`: whether `exit_code` has returned a code."""
 
     def __init__(self, exec_: Exec, stream: Stream, *, tty: bool) -> None:
         self._exec = exec_
         self._stream = stream
         self._tty = tty
         self._ended = False
+        self.has_exited = False
 
     async def send(self, data: bytes) -> None:
         with translated({}):
@@ -73,4 +74,6 @@ class DockerExecStream:
 
     async def exit_code(self) -> int | None:
         with translated({}):
-            return await exit_code_after_eof(self._exec) if self._ended else await _exit_code(self._exec)
+            code = await exit_code_after_eof(self._exec) if self._ended else await _exit_code(self._exec)
+        self.has_exited = code is not None
+        return code

@@ -29,18 +29,39 @@ while [ $again ]; do
   done
 done 2>/dev/null
 """
+_KILL_CHILDREN = """
+for round in 1 2 3 4; do
+  found= parents= leaves=
+  for place in /proc/[0-9]*; do
+    case $(cat $place/environ 2>/dev/null | tr '\\000' '\\n') in *$0*) ;; *) continue;; esac
+    found="$found ${place#/proc/}"
+    while read -r key value; do [ "$key" = PPid: ] && parents="$parents $value "; done <$place/status
+  done
+  for pid in $found; do case $parents in *" $pid "*) ;; *) leaves="$leaves $pid";; esac; done
+  [ -n "$leaves" ] || break
+  kill -STOP $leaves
+  kill -9 $leaves
+  sleep 1
+done 2>/dev/null
+"""
+"""Kills processes without children, so that their parents reap them and end.
+
+Orphans go to the container's first process. If that is PostgreSQL, it takes a killed one for a crash of its own, and
+ends all sessions. The processes stop first, so that none takes the end of another for the end of its input.
+"""
 
 
-async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> None:
+async def kill_marked(container: DockerContainer, command: Exec, mark: str, *, children_first: bool = False) -> None:
     """Kill all processes of `command` in `container`, whose variable MARK is `mark`. A failure is logged, not raised.
 
     A busy engine may still be starting the command, so this is repeated until the command has ended.
+    With `children_first`, shells get some seconds to end by themselves after the programs that they wait for.
     """
-    problem = ""
+    problem, script = "", (_KILL_CHILDREN if children_first else "") + _KILL
     try:
         with anyio.fail_after(KILL_TIMEOUT_S):
             while True:
-                problem = await _kill(container, mark)
+                problem = await _kill(container, script, mark)
                 if problem or not await is_running(command):
                     break
                 await anyio.sleep(_RETRY_S)
@@ -50,9 +71,9 @@ async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> N
         log.warning("exec_not_ended", container=container.id, reason=problem)
 
 
-async def _kill(container: DockerContainer, mark: str) -> str:
+async def _kill(container: DockerContainer, script: str, mark: str) -> str:
     """Returns why it failed; "" if it did not. Raises DockerError."""
-    killer, output = await container.exec(["/bin/sh", "-c", _KILL, f"{MARK}={mark}"]), ""
+    killer, output = await container.exec(["/bin/sh", "-c", script, f"{MARK}={mark}"]), ""
     async with killer.start() as stream:
         while (message := await stream.read_out()) is not None:
             output += message.data.decode(errors="replace")

@@ -366,7 +366,9 @@ class ProcessEngine:
         env: Mapping[str, str] | None = None,
         user: str = "",
         workdir: str = "",
+        kill_at_end: bool = False,
     ) -> AsyncIterator[ProcessExec]:
+        """The command is always killed at the end."""
         run = self._current_run(engine_id)
         if workdir:
             root = self._task(engine_id).root

@@ -11,11 +11,13 @@ from msgspec import Struct
 
 from consensus.model.backup import BackupSchedule, Retention
 from consensus.model.namespace import word
+from runtime.volumes.results import Compression, StoredBackup
 
 _STAMP = "%Y%m%dT%H%M%SZ"
 _NAME = re.compile(
     r"(?P<volume>.+)-(?P<stamp>\d{8}T\d{6}Z)-(?P<number>\d+)"
-    r"(?:\.(?P<owner>[0-9a-f]{6}))?(?:\.(?P<line>[0-9a-f]{10}))?\.tar\.(?:zst|gz)(?P<sealed>\.sealed)?"
+    r"(?:\.(?P<owner>[0-9a-f]{6}))?(?:\.(?P<line>[0-9a-f]{10}))?"
+    r"\.(?:tar|(?P<dump>[a-z]+)\.dump)\.(?P<suffix>zst|gz)(?P<sealed>\.sealed)?"
 )
 _SUFFIXES = {"zstd": "zst", "gzip": "gz"}
 
@@ -27,6 +29,7 @@ class BackupName(Struct, frozen=True, kw_only=True):
         began_s: in Unix seconds, without fractions.
         owner: the result of `owner_mark` for the schedule that made it. Backups of older versions have "".
         line: the line of the data (`LiveCopy.line`). Backups of older versions have "".
+        dump: the kind of a dump (`Dump.kind`); "" for an archive of files. Older versions ignore the names of dumps.
     """
 
     text: str
@@ -35,6 +38,8 @@ class BackupName(Struct, frozen=True, kw_only=True):
     number: int
     owner: str
     line: str
+    dump: str
+    compression: Compression
     sealed: bool
 
     def may_be_of(self, owner: str) -> bool:
@@ -48,10 +53,19 @@ def owner_mark(cluster_id: str, schedule: BackupSchedule) -> str:
 
 
 def backup_name(
-    volume: str, *, began_s: float, number: int, compression: str, sealed: bool, owner: str = "", line: str = ""
+    volume: str,
+    *,
+    began_s: float,
+    number: int,
+    compression: str,
+    sealed: bool,
+    owner: str = "",
+    line: str = "",
+    dump: str = "",
 ) -> str:
     stamp = datetime.fromtimestamp(began_s, UTC).strftime(_STAMP)
-    parts = f"{word(volume)}-{stamp}-{number}", owner, line, "tar", _SUFFIXES[compression], "sealed" if sealed else ""
+    kind = f"{dump}.dump" if dump else "tar"
+    parts = f"{word(volume)}-{stamp}-{number}", owner, line, kind, _SUFFIXES[compression], "sealed" if sealed else ""
     return ".".join(filter(None, parts))
 
 
@@ -71,6 +85,8 @@ def parse_name(text: str) -> BackupName | None:
         number=int(match["number"]),
         owner=match["owner"] or "",
         line=match["line"] or "",
+        dump=match["dump"] or "",
+        compression="zstd" if match["suffix"] == "zst" else "gzip",
         sealed=match["sealed"] is not None,
     )
 
@@ -81,15 +97,30 @@ def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
     return sorted(backups, key=lambda name: (name.began_s, name.number), reverse=True)
 
 
+def list_candidates(stored: Iterable[StoredBackup], dump: str) -> list[StoredBackup]:
+    """Return the backup of the kind `dump` that is restored by default: none, one, or two if a person must choose.
+
+    `stored` has the default first. A schedule goes on after its machine was lost, so its newest dump may be one of the
+    new, empty database. That is likely if it is smaller than the last dump of the data before.
+    """
+    named = [(name, each) for each in stored if (name := parse_name(each.name)) is not None and name.dump == dump]
+    if not named:
+        return []
+    first, newest = named[0]
+    earlier = next((each for name, each in named if name.line != first.line), None)
+    return [newest, earlier] if dump and earlier is not None and earlier.size_bytes > newest.size_bytes else [newest]
+
+
 def expired(newest_first: list[BackupName], keep: Retention, now_s: float) -> list[BackupName]:
     """The backups that the retention `keep` allows to delete.
 
-    The newest backup of each line never expires: later backups are of other data, and cannot take its place.
+    The newest backup of each line and kind never expires: later backups are of other data or need other commands, and
+    cannot take its place.
     """
-    newest = {name.line: name for name in reversed(newest_first)}
+    newest = {(name.line, name.dump): name for name in reversed(newest_first)}
     return [
         name
         for place, name in enumerate(newest_first)
-        if name is not newest[name.line]
+        if name is not newest[name.line, name.dump]
         and ((keep.count is not None and place >= keep.count) or now_s - name.began_s > keep.age_s)
     ]

@@ -18,6 +18,7 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.supervision.containment import contain
+from runtime.volumes.backups.dumps import StderrTail
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
@@ -82,10 +83,10 @@ class BackupRunner:
     async def _make(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:
         name, spec = schedule.name, schedule.spec
         log.info("backup_begins", schedule=name, volume=spec.volume, number=run.number)
-        error = f"not finished within {spec.timeout}"
+        error, stderr = f"not finished within {spec.timeout}", StderrTail()
         with trio.move_on_after(spec.timeout_s):
             try:
-                backup = await self._backups.make(schedule, run)
+                backup = await self._backups.make(schedule, run, stderr)
             except (StoreError, VolumeError) as failure:
                 error = str(failure)
             except Exception as failure:
@@ -101,6 +102,7 @@ class BackupRunner:
                     deleted=backup.deleted,
                     warning=backup.warning,
                 )
+        error = stderr.explain(error)
         log.warning("backup_failed", schedule=name, volume=spec.volume, number=run.number, reason=error)
         return EndBackup(name=name, number=run.number, error=error)
 

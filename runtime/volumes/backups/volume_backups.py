@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from typing import IO, cast
 
@@ -19,6 +19,7 @@ from consensus.store.state import State
 from runtime.user_urls import UserUrls
 from runtime.volumes import sealing
 from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.names import backup_name, backups_of, expired, owner_mark, parse_name
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import BackupStore, StoreError
@@ -28,6 +29,7 @@ from runtime.volumes.results import (
     ArrivedData,
     BackupMissing,
     BackupStoreFailed,
+    DumpFailed,
     StoredBackup,
     VolumeBusy,
 )
@@ -52,7 +54,7 @@ class VolumeBackups:
     """All methods raise VolumeError; `make` also raises StoreError.
 
     `unseal` decrypts secrets that are sealed for the cluster's members. `urls` checks guarded S3 endpoints; by
-    default no address of a node is allowed.
+    default no address of a node is allowed. Without `commands`, schedules with a dump fail.
     """
 
     def __init__(
@@ -62,15 +64,18 @@ class VolumeBackups:
         state: Callable[[], State],
         unseal: Callable[[bytes], bytes],
         urls: UserUrls | None = None,
+        commands: DumpCommands | None = None,
     ) -> None:
+        self._commands = commands
         self._urls = urls or UserUrls()
         self._data = data
         self._state = state
         self._unseal = unseal
 
-    async def make(self, schedule: BackupSchedule, run: BackupRun) -> FinishedBackup:
-        """Make a backup. Only after it has succeeded, delete the expired ones."""
+    async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: StderrTail | None = None) -> FinishedBackup:
+        """Make a backup. Only after it has succeeded, delete the expired ones. `stderr` gets that of a dump."""
         spec = schedule.spec
+        source = await self._find_source(spec, stderr or StderrTail())
         store = self._store(spec, await self._expected_bytes(spec))
         passphrase = self._passphrase(spec)
         owner, line = self._owner(schedule), self._data.line(spec.volume)
@@ -84,6 +89,7 @@ class VolumeBackups:
                 sealed=passphrase is not None,
                 owner=owner,
                 line=line,
+                dump="" if spec.dump is None else spec.dump.kind,
             )
 
         def is_own(text: str) -> bool:
@@ -93,7 +99,7 @@ class VolumeBackups:
         name = name_for(run)
         # If the daemon was killed during this run, or during the last one, remains of that write may exist.
         await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)], is_own)
-        async with self._data.backup(spec.volume, spec.compression) as pieces:
+        async with source() as pieces:
             if self._data.line(spec.volume) != line:
                 raise VolumeBusy(f"volume {spec.volume!r} has got other data meanwhile")
             if passphrase is None:
@@ -115,12 +121,23 @@ class VolumeBackups:
             log.warning("old_backups_not_deleted", schedule=schedule.name, reason=str(error))
         return FinishedBackup(stored=name, size_bytes=size_bytes, deleted=deleted, warning=warning)
 
+    async def _find_source(
+        self, spec: BackupSpec, stderr: StderrTail
+    ) -> Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]:
+        """Return what opens the contents of a new backup. For a dump, wait until its app runs."""
+        if spec.dump is None:
+            return partial(self._data.backup, spec.volume, spec.compression)
+        if self._commands is None:
+            raise DumpFailed("this node runs no commands")
+        task = await self._commands.find_replica(spec.volume, spec.dump.app)
+        return partial(self._commands.dump, spec, task, stderr)
+
     async def stored(self, schedule: str) -> list[StoredBackup]:
         """The stored backups of the schedule's volume, newest first.
 
         The first one is restored by default. So it is the schedule's own newest one, if it has made any.
         """
-        spec = self._spec(schedule)
+        spec = self.find_spec(schedule)
         owner = self._owner(self._state().backup_schedules[schedule])
         try:
             sizes = {stored.name: stored for stored in await self._store(spec).stored()}
@@ -132,20 +149,30 @@ class VolumeBackups:
 
     async def restore(self, schedule: str, name: str, volume: str) -> ArrivedData:
         """Replace the contents of `volume` on this node with backup `name`, or change nothing if that fails."""
-        spec, known = self._spec(schedule), parse_name(name)
+        if (known := parse_name(name)) is not None and known.dump:
+            raise ArchiveRefused(f"{name} is a dump, not an archive of files")
+        async with self.read(schedule, name) as pieces:
+            return await self._data.restore(volume, pieces)
+
+    @asynccontextmanager
+    async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """The contents of backup `name`, decrypted, in pieces."""
+        spec, known = self.find_spec(schedule), parse_name(name)
         if known is None or name not in [stored.name for stored in await self.stored(schedule)]:
             raise BackupMissing(f"schedule {schedule!r} has no backup {name!r}")
         try:
-            async with self._store(spec).read(name) as pieces:
+            async with self._store(spec).read(name) as stored:
+                pieces = _StoredPieces(stored)
                 if not known.sealed:
-                    return await self._data.restore(volume, pieces)
+                    yield pieces
+                    return
                 passphrase = self._passphrase(spec)
                 if passphrase is None:
                     raise BackupStoreFailed(
                         f"backup {name!r} is encrypted, and schedule {schedule!r} has no passphrase"
                     )
                 async with _unsealed(pieces, passphrase) as plain:
-                    return await self._data.restore(volume, plain)
+                    yield plain
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
 
@@ -154,7 +181,7 @@ class VolumeBackups:
         state = self._state()
         return owner_mark(state.cluster.id, schedule) if state.cluster is not None and records_copies(state) else ""
 
-    def _spec(self, schedule: str) -> BackupSpec:
+    def find_spec(self, schedule: str) -> BackupSpec:
         known = self._state().backup_schedules.get(schedule)
         if known is None:
             raise BackupMissing(f"there is no backup schedule {schedule!r}")
@@ -187,6 +214,19 @@ class VolumeBackups:
             raise StoreError(f"the {field} was sealed by another cluster: set it in the schedule again") from error
 
 
+class _StoredPieces(AsyncIterator[bytes]):
+    """The pieces of a stored backup, with the store's errors as BackupStoreFailed."""
+
+    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces = pieces
+
+    async def __anext__(self) -> bytes:
+        try:
+            return await anext(self._pieces)
+        except StoreError as error:
+            raise BackupStoreFailed(str(error)) from error
+
+
 class _SealedPieces(AsyncIterator[bytes]):
     """Encrypts the pieces of an archive."""
 
@@ -217,11 +257,12 @@ async def _unsealed(pieces: AsyncIterator[bytes], passphrase: bytes) -> AsyncIte
     await trio.to_thread.run_sync(check_magic)
     plain = sealing.opened(source, passphrase)
 
-    async def each() -> AsyncIterator[bytes]:
+    async def each() -> AsyncGenerator[bytes, None]:
         try:
             while piece := await trio.to_thread.run_sync(next, plain, b""):
                 yield piece
         except sealing.SealBroken as error:
             raise ArchiveRefused(str(error)) from error
 
-    yield each()
+    async with aclosing(each()) as opened:
+        yield opened

@@ -25,6 +25,7 @@ _COLUMNS = {
     "NAME": "name",
     "VOLUME": "volume",
     "SCHEDULE": "schedule",
+    "CONTENTS": "contents",
     "TARGET": "target",
     "STATUS": "status",
     "LAST SUCCESS": "last_success_at",
@@ -46,6 +47,14 @@ _OPTIONS = (
     click.option("--volume", help="Local volume to back up."),
     click.option("--schedule", help='Cron expression, such as "0 3 * * *" or @daily.'),
     click.option("--time-zone", help="Time zone of the schedule, such as Europe/Berlin (default: UTC)."),
+    click.option(
+        "--dump",
+        type=click.Choice(["postgres", "mysql", "redis"]),
+        help="Store a dump of this database in place of the files; mysql is also for MariaDB, and redis for Valkey.",
+    ),
+    click.option("--dump-command", help="Store the output of this shell command, which runs in the app's container."),
+    click.option("--restore-command", help="Shell command that reads the output of --dump-command from its input."),
+    click.option("--app", help="App that makes the dumps (default: the only one that mounts the volume)."),
     click.option("--directory", help="Store backups in this existing directory on the volume's node."),
     click.option("--s3-bucket", help="Store backups in this S3 bucket."),
     click.option("--s3-prefix", help="Prefix of the object names."),
@@ -73,6 +82,7 @@ def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any
     """Apply the flags to `body`, and return it. Raises click.UsageError for flags that exclude each other."""
     body |= pick_given(options, _PLAIN)
     merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
+    _apply_dump_flags(body, options)
     s3 = pick_given(options, _S3, prefix="s3_")
     if options["s3_secret_key_file"] is not None:
         s3["secret_access_key"] = options["s3_secret_key_file"].read_text().strip()
@@ -86,6 +96,16 @@ def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any
     if options["passphrase_file"] is not None:
         body["passphrase"] = options["passphrase_file"].read_text().strip()
     return body
+
+
+def _apply_dump_flags(body: dict[str, Any], options: dict[str, Any]) -> None:
+    """A preset takes the place of earlier commands, and commands take the place of an earlier preset."""
+    flags = {"app": "app", "preset": "dump", "command": "dump_command", "restore_command": "restore_command"}
+    given = {field: options[flag] for field, flag in flags.items() if options[flag] is not None}
+    if not given:
+        return
+    replaced = ("command", "restore_command") if "preset" in given else ("preset",) if "command" in given else ()
+    body["dump"] = {field: value for field, value in (body.get("dump") or {}).items() if field not in replaced} | given
 
 
 @backup_schedule.command()
@@ -108,8 +128,12 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
 @_add_options
 @click.option("--suspend/--resume", "suspended", default=None, help="Suspend or resume the schedule.")
 @click.option("--no-encryption", is_flag=True, help="Stop encrypting new backups.")
+@click.option("--no-dump", is_flag=True, help="Back up the volume's files again, in place of dumps.")
+@click.option("--approve", is_flag=True, help="Allow the dump's commands the access to its node that the app has now.")
 @pass_session
-def update(session: Session, name: str, file: Path | None, no_encryption: bool, **options: Any) -> None:
+def update(
+    session: Session, name: str, file: Path | None, no_encryption: bool, no_dump: bool, approve: bool, **options: Any
+) -> None:
     """Change a backup schedule.
 
     Flags change single settings. --file replaces all settings, except for secrets that the file leaves out.
@@ -118,6 +142,7 @@ def update(session: Session, name: str, file: Path | None, no_encryption: bool, 
     async def work(client: AsyncRequests) -> Any:
         body = (await client.get(f"/backup-schedules/{path_part(name)}"))["spec"] if file is None else read_body(file)
         changed = _apply_flags(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
+        changed |= ({"dump": None} if no_dump else {}) | ({"approve": True} if approve else {})
         return await client.put(f"/backup-schedules/{path_part(name)}", changed)
 
     show(session.output, session.ask(work))
@@ -181,6 +206,32 @@ def backups(session: Session, name: str, node: str | None) -> None:
 
 @backup_schedule.command()
 @click.argument("name")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.option("--backup", help="Name of the stored backup (default: the newest).")
+@click.option("--node", help="Node that reads it, if the volume's own node is gone.")
+@pass_session
+def download(session: Session, name: str, file: Path, backup: str | None, node: str | None) -> None:
+    """Write a stored backup to FILE, compressed and without encryption."""
+    from hivemind.cli.commands.volumes.files import write_backup
+    from runtime.volumes.archive import check_archive
+    from runtime.volumes.backups.dump_format import check_dump
+    from runtime.volumes.backups.names import parse_name
+
+    if backup is None:
+        rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
+        if not rows:
+            raise click.ClickException(f"schedule {name!r} has no backup")
+    chosen: str = rows[0]["name"] if backup is None else backup
+    parsed = parse_name(chosen)
+    check = check_dump if parsed is not None and parsed.dump else check_archive
+    size = session.run(
+        lambda client: write_backup(client.read_stored_backup(name, chosen, node=node), file, None, check)
+    )
+    click.echo(f"{file}: {size} bytes of {chosen}")
+
+
+@backup_schedule.command()
+@click.argument("name")
 @click.argument("backup", required=False)
 @click.option(
     "--volume", help="Volume to restore to, by default the schedule's volume. A bare name is in its namespace."
@@ -188,7 +239,10 @@ def backups(session: Session, name: str, node: str | None) -> None:
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
 @pass_session
 def restore(session: Session, name: str, backup: str | None, volume: str | None, node: str | None) -> None:
-    """Replace the contents of the volume with BACKUP (default: the newest)."""
+    """Replace the contents of the volume with BACKUP (default: the newest).
+
+    For an archive of files, stop the app first. A dump is loaded by the app, which must run.
+    """
 
     async def work(client: AsyncRequests) -> Any:
         target = volume

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, aclosing
 from pathlib import Path
 from typing import IO, Any, BinaryIO, cast
@@ -19,9 +19,14 @@ from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 
 async def write_backup(
-    archive: AbstractAsyncContextManager[AsyncIterator[bytes]], file: Path, passphrase_file: Path | None
+    archive: AbstractAsyncContextManager[AsyncIterator[bytes]],
+    file: Path,
+    passphrase_file: Path | None,
+    check: Callable[[IO[bytes]], object] = check_archive,
 ) -> int:
     """Replace `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
+
+    `check` reads the backup to its end, and raises ArchiveError.
 
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """
@@ -40,7 +45,7 @@ async def write_backup(
         async with archive as pieces, aclosing(written(pieces)) as passed:
             # HTTP does not always tell: a proxy may end a broken answer like a whole one.
             try:
-                await trio.to_thread.run_sync(check_archive, cast(IO[bytes], ThreadReader(passed)))
+                await trio.to_thread.run_sync(check, cast(IO[bytes], ThreadReader(passed)))
             except ArchiveError as error:
                 damage = error
         if damage is not None:

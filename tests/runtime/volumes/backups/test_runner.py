@@ -29,7 +29,7 @@ class PlayedBackups:
         self.ended: list[str] = []
         self.error: Exception | None = None
 
-    async def make(self, schedule: BackupSchedule, run: BackupRun) -> FinishedBackup:
+    async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: object) -> FinishedBackup:
         self.begun.append((schedule.name, run.number))
         try:
             await self.go.wait()

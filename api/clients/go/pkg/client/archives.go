@@ -31,6 +31,13 @@ func (c *Client) BackupKeptCopy(ctx context.Context, copyID, compression string)
 	return body, err
 }
 
+// ReadStoredBackup reads a stored backup of a schedule: a compressed tar archive or dump, without encryption. Reading
+// fails if it is incomplete. The caller must close it.
+func (c *Client) ReadStoredBackup(ctx context.Context, schedule, backup string) (io.ReadCloser, error) {
+	_, body, err := c.open(ctx, c.server(), "/backup-schedules/"+part(schedule)+"/backups/"+part(backup), nil)
+	return body, err
+}
+
 // RestoreVolume replaces the data of a volume by that of an archive, or changes nothing. A failed request is not
 // repeated, because archive can be read only once.
 func (c *Client) RestoreVolume(ctx context.Context, name string, archive io.Reader) (*types.VolumeData, error) {

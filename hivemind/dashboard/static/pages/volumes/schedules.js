@@ -1,6 +1,6 @@
 // Backup schedules, of all volumes or of one.
 
-import { get, part, post, put, withQuery } from "../../core/api.js";
+import { download, get, part, post, put, withQuery } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
@@ -17,6 +17,7 @@ const COLUMNS = [
   { title: "Schedule", value: (one) => one.name },
   { title: "Last backup", value: (one) => one.status, show: (one) => html`<${Status} of=${one.suspended ? "suspended" : one.status} why=${one.status === "failed" ? one.last_error : one.skipped} />` },
   since("Last success", "last_success_at"),
+  { title: "Contents", value: (one) => (one.contents === "files" ? "files" : `${one.contents} dump`) },
   code("Cron", "schedule"),
   since("Next backup", "next_backup_at"),
   code("Target", "target"),
@@ -52,6 +53,12 @@ function RowActions({ schedule }) {
   const path = `/backup-schedules/${part(name)}`;
   const query = `?namespace=${part(namespace)}`;
   const [backup, setBackup] = useState("");
+  const isDump = backup ? backup.includes(".dump.") : schedule.contents !== "files";
+  const save = async () => {
+    const chosen = backup || (await get(`${path}/backups${query}`)).backups[0]?.name;
+    if (!chosen) throw new Error("There is no backup yet.");
+    await download(`${path}/backups/${part(chosen)}${query}`, chosen.replace(/\.sealed$/, ""));
+  };
   const suspend = async () => {
     const { spec } = await get(path + query);
     await put(path + query, { ...spec, suspended: !schedule.suspended });
@@ -59,9 +66,13 @@ function RowActions({ schedule }) {
   return html`
     <${Action} needs="POST /backup-schedules/{name}/run" namespace=${namespace} label="Back up now" disabled=${schedule.status === "running"} run=${() => post(`${path}/run${query}`)} done=${`Backup of ${schedule.volume} started`} />
     <${Action} needs="POST /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${schedule.volume}?`} command=${["volume", "backup-schedule", "restore", name, ...(backup ? [backup] : []), ...where]}
-      about="All files in the volume are replaced by those of the backup. Stop the app that uses it first." opened=${() => setBackup("")}
+      about=${isDump ? "The data of the running database is replaced by that of the dump." : "All files in the volume are replaced by those of the backup. Stop the app that uses it first."} opened=${() => setBackup("")}
       run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, ...(backup && { backup }) })} done=${`${schedule.volume} restored`}>
       <${RestoreNote} path=${`/volumes/${part(schedule.volume)}${query}`} />
+      <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
+    <//>
+    <${Action} needs="GET /backup-schedules/{name}/backups/{backup}" namespace=${namespace} label="Get backup" title=${`Download a backup of ${schedule.volume}`}
+      command=${["volume", "backup-schedule", "download", name, "FILE", ...(backup ? ["--backup", backup] : []), ...where]} about="The file is compressed, and not encrypted." opened=${() => setBackup("")} run=${save} done="Backup downloaded">
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
     <${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label=${schedule.suspended ? "Resume" : "Suspend"} run=${suspend} />
@@ -78,13 +89,17 @@ function Stored({ path, value, set }) {
   return html`<${Field} label="Backup" type="choice" options=${options} value=${value} set=${set} />`;
 }
 
-const FIRST = { name: "", schedule: "0 3 * * *", keep: "7", target: "s3", directory: "", bucket: "", endpoint: "", region: "", key: "", secret: "", passphrase: "" };
+const FIRST = { name: "", schedule: "0 3 * * *", keep: "7", target: "s3", directory: "", bucket: "", endpoint: "", region: "", key: "", secret: "", passphrase: "", contents: "files", app: "", dump: "", load: "" };
+const CONTENTS = [["files", "The volume's files"], ["postgres", "A dump of PostgreSQL"], ["mysql", "A dump of MySQL or MariaDB"], ["redis", "A dump of Redis or Valkey"], ["custom", "The output of a command"]];
 
 /** @param {{volume: any}} props */
 export function NewSchedule({ volume }) {
   const { values: form, field, reset } = useFields(FIRST);
   const s3 = form.target === "s3";
   const target = s3 ? { type: "s3", bucket: form.bucket, endpoint: form.endpoint, region: form.region, access_key_id: form.key, secret_access_key: form.secret } : { type: "directory", path: form.directory };
+  const [dumps, custom, app] = [form.contents !== "files", form.contents === "custom", form.app.trim()];
+  const dump = { ...(app && { app }), ...(custom ? { command: form.dump, restore_command: form.load } : { preset: form.contents }) };
+  const dumpFlags = [...(custom ? ["--dump-command", form.dump || "COMMAND", "--restore-command", form.load || "COMMAND"] : ["--dump", form.contents]), ...(app ? ["--app", app] : [])];
   const save = () =>
     post(`/backup-schedules?namespace=${part(volume.namespace)}`, {
       name: form.name.trim(),
@@ -93,6 +108,7 @@ export function NewSchedule({ volume }) {
       keep: form.keep ? { count: Number(form.keep) } : {},
       target: Object.fromEntries(Object.entries(target).filter(([, value]) => value)),
       ...(form.passphrase && { passphrase: form.passphrase }),
+      ...(dumps && { dump }),
     });
   const options = /** @type {[string, string][]} */ (
     s3
@@ -102,6 +118,7 @@ export function NewSchedule({ volume }) {
   const command = [
     ...["volume", "backup-schedule", "create", form.name || "NAME", "--volume", volume.name, "--schedule", form.schedule],
     ...(form.keep ? ["--keep-count", form.keep] : []),
+    ...(dumps ? dumpFlags : []),
     ...options.flat(),
     ...(form.passphrase ? ["--passphrase-file", "passphrase.txt"] : []),
     ...inNamespace(volume.namespace),
@@ -109,6 +126,9 @@ export function NewSchedule({ volume }) {
   return html`<${Action} needs="POST /backup-schedules" namespace=${volume.namespace} label="Schedule backups" title=${`Back up ${volume.name}`} wide command=${command} opened=${() => reset({ name: volume.name })} run=${save} done="Schedule created">
     <div class="pair">
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("schedule", "Schedule", { required: true, hint: "In UTC, such as 0 3 * * * or @daily." })}
+      ${field("contents", "Contents", { type: "choice", options: CONTENTS })}
+      ${dumps && field("app", "App", { hint: "The dump is made in its container. Leave empty if only one app mounts the volume." })}
+      ${custom && html`${field("dump", "Dump command", { required: true, hint: "A shell command that prints the dump." })} ${field("load", "Restore command", { required: true, hint: "It reads the dump from its input." })}`}
       ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "Leave empty to keep all." })}
       ${field("target", "Destination", { type: "choice", options: [["s3", "S3 or S3-compatible storage"], ["directory", "A directory on the node"]] })}
       ${s3

@@ -12,6 +12,8 @@ type BackupSchedule struct {
 	Volume    string `json:"volume"`
 	Schedule  string `json:"schedule"`
 	TimeZone  string `json:"time_zone"`
+	// Contents: files, or the kind of its dumps: postgres, mysql, redis or custom.
+	Contents  string `json:"contents"`
 	Target    string `json:"target"`
 	Encrypted bool   `json:"encrypted"`
 	Suspended bool   `json:"suspended"`
@@ -46,6 +48,11 @@ type BackupSpec struct {
 	// Passphrase: encrypts the backups. It is never returned. A change without it keeps the stored one; "" turns
 	// encryption off.
 	Passphrase *string `json:"passphrase,omitempty"`
+	// Dump: if given, the backups are the output of a command, and not archives of the volume's files.
+	Dump *BackupDump `json:"dump,omitempty"`
+	// Approve: whether the dump's commands may have the access to its node that the app has now, also if they do not
+	// change. New commands always get it. The user must have that access.
+	Approve bool `json:"approve,omitempty"`
 
 	rest string // of a newer server
 }
@@ -73,6 +80,20 @@ type BackupTarget struct {
 	AddressingStyle string `json:"addressing_style,omitempty"`
 	// SecretAccessKey: never returned. A change without it keeps the stored key if the access key id is the same.
 	SecretAccessKey string `json:"secret_access_key,omitempty"`
+
+	rest string // of a newer server
+}
+
+// BackupDump is a command whose output is stored in place of the volume's files. It runs in the container of an app.
+type BackupDump struct {
+	// App: an app that mounts the volume; by default the only one.
+	App string `json:"app,omitempty"`
+	// Preset: the commands for PostgreSQL, for MySQL and MariaDB, or for Redis and Valkey.
+	Preset string `json:"preset,omitempty"`
+	// Command: in place of a preset, a shell command that prints the dump.
+	Command string `json:"command,omitempty"`
+	// RestoreCommand: the shell command that reads a dump of Command from its input.
+	RestoreCommand string `json:"restore_command,omitempty"`
 
 	rest string // of a newer server
 }

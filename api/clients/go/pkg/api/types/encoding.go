@@ -854,6 +854,18 @@ func (b BackupTarget) MarshalJSON() ([]byte, error) {
 	return marshal(plain(b), b.rest)
 }
 
+// UnmarshalJSON keeps the fields that BackupDump lacks.
+func (b *BackupDump) UnmarshalJSON(data []byte) error {
+	type plain BackupDump
+	return unmarshal(data, (*plain)(b), &b.rest)
+}
+
+// MarshalJSON adds the fields that BackupDump lacks.
+func (b BackupDump) MarshalJSON() ([]byte, error) {
+	type plain BackupDump
+	return marshal(plain(b), b.rest)
+}
+
 // UnmarshalJSON keeps the fields that Secret lacks.
 func (s *Secret) UnmarshalJSON(data []byte) error {
 	type plain Secret

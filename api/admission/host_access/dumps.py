@@ -1,0 +1,45 @@
+"""Who may use a backup schedule that runs commands in an app: only who may run commands there anyway."""
+
+from __future__ import annotations
+
+from api.admission.host_access.programs import Author, authorise_entry, authorise_power
+from api.auth.access import Access, Need
+from api.auth.identity import Identity
+from consensus.model.backup import BackupSpec, DumpApproval
+from consensus.queries.dumps import list_powers, list_replicas, map_apps
+from consensus.store.state import State
+
+_EXEC = Need(Access.OPERATE, "containers:exec")
+
+
+def authorise_commands(state: State, identity: Identity, volume: str, app: str | None) -> None:
+    """Raise PermissionDenied unless the user may run commands in the app of a volume, whose bare name is `app`."""
+    identity.authorise_in(_EXEC, state.volumes[volume].namespace)
+    author = Author(identity, identity.reach(_EXEC))
+    if (row := map_apps(state, volume).get(app or "")) is not None:
+        authorise_power(state, author, row.spec, "dump")
+    for task in list_replicas(state, volume, app):
+        authorise_entry(state, author, task, "dump")
+
+
+def authorise_schedule(state: State, identity: Identity, spec: BackupSpec) -> None:
+    """Raise PermissionDenied if the schedule has a dump, and the user may not run commands in its app."""
+    if spec.dump is not None and spec.volume in state.volumes:
+        authorise_commands(state, identity, spec.volume, spec.dump.app)
+
+
+def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupSpec | None) -> DumpApproval:
+    """Return what the commands of `spec` may reach if `author` writes it, in place of the schedule `before`.
+
+    Commands that stay as they are get no more than they had. So an admin who suspends a member's schedule does not
+    approve its commands.
+    """
+    if spec.dump is None:
+        return DumpApproval()
+    confined = not author.identity.reach(_EXEC).everywhere
+    if before is not None and (before.volume, before.dump) == (spec.volume, spec.dump):
+        powers, confined = before.approval.powers, confined or before.approval.confined
+    else:
+        app = map_apps(state, spec.volume).get(spec.dump.app or "")
+        powers = [] if app is None else sorted(list_powers(state, app.spec))
+    return DumpApproval(powers=powers if author.may_change_nodes else [], confined=confined)

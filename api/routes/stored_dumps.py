@@ -1,0 +1,61 @@
+"""The restore of a schedule's dumps, which a command loads in a running app."""
+
+from __future__ import annotations
+
+from api.admission.host_access.dumps import authorise_commands, authorise_schedule
+from api.dispatch.call import Call
+from api.http.errors import Conflict
+from consensus.model.backup import BackupSpec
+from consensus.model.namespace import short
+from consensus.model.volume import Volume
+from consensus.queries.dumps import map_apps
+from runtime.volumes.backups.dump_restores import RestoreDumpRequest
+from runtime.volumes.backups.names import list_candidates, parse_name
+from runtime.volumes.gateway import RESTORE_DUMP, STORED
+from runtime.volumes.results import VolumeContents
+
+
+def is_dump(spec: BackupSpec, backup: str | None) -> bool:
+    """Return whether a restore of `backup` loads a dump; None is the schedule's newest backup."""
+    if backup is None:
+        return spec.dump is not None
+    name = parse_name(backup)
+    return name is not None and bool(name.dump)
+
+
+async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
+    """Return the newest backup of the kind that the schedule makes now. Raises Conflict, VolumeError."""
+    stored = await call.deps.nodes.call(node_id, STORED, spec.name)
+    candidates = list_candidates(stored, "" if spec.dump is None else spec.dump.kind)
+    if not candidates:
+        kind = " of its present kind" if stored else ""
+        raise Conflict(f"schedule {short(spec.name)!r} has no backup{kind} that node {node_id} can read")
+    if len(candidates) > 1:
+        newest, earlier = (f"{each.name} ({each.size_bytes} bytes)" for each in candidates)
+        raise Conflict(
+            f"name the backup to restore: the newest, {newest}, may be of an empty database. It is smaller than the"
+            f" last one from before the volume's data was replaced, {earlier}"
+        )
+    return candidates[0].name
+
+
+async def restore_dump(
+    call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None
+) -> tuple[str, VolumeContents]:
+    """Load a dump in the app that mounts `volume`. Returns the dump's name and size. Raises ApiError, VolumeError."""
+    if spec.dump is None:
+        raise Conflict(f"{backup} is a dump: give schedule {short(spec.name)!r} the commands that load it first")
+    authorise_schedule(call.state, call.identity, spec)
+    apps = list(map_apps(call.state, volume.name))
+    app = apps[0] if len(apps) == 1 and volume.name != spec.volume else spec.dump.app
+    if app is None or app not in apps:
+        raise Conflict(f"a dump is loaded by a running app, and no app {app!r} mounts volume {short(volume.name)!r}")
+    authorise_commands(call.state, call.identity, volume.name, app)
+    if node_id != volume.node_id:
+        raise Conflict(
+            f"a dump is loaded by a running app: start {app!r} first. If the volume's data is lost, give it an empty"
+            f" one with `hivemind volume reset {short(volume.name)} -n {volume.namespace}`"
+        )
+    backup = backup or await choose_backup(call, spec, node_id)
+    request = RestoreDumpRequest(schedule=spec.name, backup=backup, volume=volume.name, app=app)
+    return backup, await call.deps.nodes.call(node_id, RESTORE_DUMP, request)

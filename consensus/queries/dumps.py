@@ -1,0 +1,68 @@
+"""Where the commands of a backup schedule run, and whether they may. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from consensus.model.app import App
+from consensus.model.backup import BackupSpec
+from consensus.model.host_access import TRUST_LABEL, host_access, is_delegated, is_open_to_roles
+from consensus.model.mounts import BindMount
+from consensus.model.namespace import in_command, short
+from consensus.model.task import Task
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+
+_INDEX = re.compile(r"\[[0-9]+\]")
+
+
+def map_apps(state: State, volume: str) -> dict[str, App]:
+    """Return the apps of a volume's namespace that mount it, by their bare names."""
+    users = {task.app for task in state.list_volume_users(volume)}
+    return {
+        short(key): app
+        for key, app in sorted(state.apps.items())
+        if app.spec.namespace == state.volumes[volume].namespace
+        and (key in users or any(mount.may_mean(volume) for mount in app.spec.all_volumes))
+    }
+
+
+def list_replicas(state: State, volume: str, app: str | None) -> list[Task]:
+    """Return the replicas that mount a volume and should run, of the app with the bare name `app`."""
+    owner = map_apps(state, volume).get(app or "") if volume in state.volumes else None
+    if owner is None:
+        return []
+    return [task for task in state.list_volume_users(volume) if task.app == owner.name and task.wanted and not task.run]
+
+
+def list_powers(state: State, spec: WorkloadSpec) -> set[str]:
+    """Return each access of the containers to their node as text, such as ``privileged`` or ``binds /etc``."""
+    powers = set()
+    for path, value in host_access(spec).items():
+        for item in value if isinstance(value, list) else [value]:
+            detail = f"{item.host_path}{'' if item.read_only else ' rw'}" if isinstance(item, BindMount) else item
+            powers.add(_INDEX.sub("", path) + ("" if item is True else f" {detail}"))
+    for mount in spec.all_volumes:
+        if (volume := state.volumes.get(mount.name)) is not None and volume.is_disguised_bind:
+            powers.add(f"volumes {mount.name}")
+    return powers
+
+
+def explain_unapproved(state: State, schedule: BackupSpec, task: Task) -> str:
+    """Return why the commands of a schedule must not run in `task`; "" if they may.
+
+    Their author was checked against the app of that time. It may have changed since, or be another one of that name.
+    """
+    if task.id not in state.tasks or schedule.volume not in state.volumes:
+        return f"container {task.id} is gone"
+    spec, node, approval = state.resolve_spec(task), state.nodes.get(task.node_id or ""), schedule.approval
+    argument = in_command(schedule.name, state.volumes[schedule.volume].namespace)
+    advice = f"an admin can allow that with `hivemind volume backup-schedule update {argument} --approve`"
+    if not is_delegated(spec) and (added := list_powers(state, spec) - set(approval.powers)):
+        return (
+            f"app {short(spec.name)!r} has more access to its node than the schedule was written for"
+            f" ({', '.join(sorted(added)[:5])}): {advice}"
+        )
+    if approval.confined and (node is None or not is_open_to_roles(node, spec.namespace)):
+        return f"node {task.node_id} has the process engine, and no label {TRUST_LABEL}={spec.namespace}: {advice}"
+    return ""

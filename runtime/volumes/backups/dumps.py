@@ -1,0 +1,221 @@
+"""Runs the commands that make and load dumps in this node's containers."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from functools import partial
+
+import trio
+
+from consensus.model.backup import BackupSpec, Dump
+from consensus.model.task import Task, TaskState
+from consensus.queries.dumps import explain_unapproved, list_replicas
+from consensus.store.state import State
+from runtime.container_access import ExecStream
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
+from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.backups.commands import build_dump_command, build_environment, build_restore_command
+from runtime.volumes.backups.dump_format import DumpPacker
+from runtime.volumes.results import Compression, DumpFailed, VolumeBusy
+
+START_WAIT_S = 60.0
+"""How long a command waits for a replica that is starting, as after a move or a fail-over."""
+_POLL_S = 0.5
+_TAIL_BYTES = 1000
+
+
+class StderrTail:
+    """The end of what a command has written to stderr."""
+
+    def __init__(self) -> None:
+        self._tail = b""
+
+    def add(self, data: bytes) -> None:
+        self._tail = (self._tail + data)[-_TAIL_BYTES:]
+
+    def explain(self, error: str) -> str:
+        """Return `error` with the tail, in one line of printable characters."""
+        lines = ("".join(c if c.isprintable() else " " for c in line) for line in self._list_lines())
+        text = " | ".join(filter(None, map(str.strip, lines)))
+        return f"{error}: {text}" if text else error
+
+    def _list_lines(self) -> list[str]:
+        return self._tail.decode(errors="replace").splitlines()
+
+
+class DumpCommands:
+    """The commands of schedules with a dump. Methods raise DumpFailed, and end the command if they are cancelled."""
+
+    def __init__(self, node_id: str, engine: Engine, state: Callable[[], State]) -> None:
+        self._node_id = node_id
+        self._engine = engine
+        self._state = state
+        self._reserved: set[str] = set()
+
+    @contextmanager
+    def reserve(self, volume: str) -> Iterator[None]:
+        """Keep other dumps and restores off a volume: a dump of half a restore would look whole. Raises VolumeBusy."""
+        if volume in self._reserved:
+            raise VolumeBusy(f"a dump of volume {volume!r} is being made or restored")
+        self._reserved.add(volume)
+        try:
+            yield
+        finally:
+            self._reserved.discard(volume)
+
+    async def find_replica(self, volume: str, app: str | None) -> Task:
+        """Return the replica of `app` that runs on this node with `volume`. Waits for one that is starting."""
+        with trio.move_on_after(START_WAIT_S):
+            while tasks := [t for t in list_replicas(self._state(), volume, app) if t.node_id in (None, self._node_id)]:
+                for task in tasks:
+                    if task.status.state is TaskState.RUNNING and task.status.engine_id is not None:
+                        return task
+                await trio.sleep(_POLL_S)
+        raise DumpFailed(f"app {app!r} has no running replica with volume {volume!r} on node {self._node_id}")
+
+    @asynccontextmanager
+    async def dump(self, spec: BackupSpec, task: Task, stderr: StderrTail) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Run the schedule's command in `task`, and give the dump in its stored form.
+
+        The iterator ends only after the command has printed something and succeeded.
+        """
+        mark = secrets.token_hex(16)
+        with self.reserve(spec.volume):
+            async with self._run(spec, task, lambda dump: build_dump_command(dump, mark)) as command:
+                yield _Output(command, mark.encode(), spec.compression, stderr)
+
+    async def load(
+        self, spec: BackupSpec, task: Task, output: AsyncIterator[bytes], size_bytes: int, stderr: StderrTail
+    ) -> None:
+        """Run the schedule's restore command in `task`, with a dump's `output` of `size_bytes` as its input.
+
+        If `output` raises, the command is killed before it sees the end of its input, and the error is passed on.
+        """
+        given_bytes = 0
+        failure: Exception | None = None
+
+        async def feed(command: ExecStream, scope: trio.CancelScope) -> None:
+            nonlocal given_bytes, failure
+            try:
+                async for piece in output:
+                    given_bytes += len(piece)
+                    try:
+                        await command.send(piece)
+                    except EngineError:
+                        # The command has probably ended. Its status and stderr say why.
+                        given_bytes -= len(piece)
+                        return
+                if given_bytes != size_bytes:
+                    raise DumpFailed("the stored dump has changed while it was read")
+            except Exception as error:
+                failure = error
+                scope.cancel()
+
+        async with self._run(spec, task, lambda dump: build_restore_command(dump, size_bytes)) as command:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(feed, command, nursery.cancel_scope)
+                try:
+                    while await _receive_stdout(command, stderr):
+                        pass
+                except DumpFailed as error:
+                    failure = error
+                nursery.cancel_scope.cancel()
+            # Raised here: the nursery would wrap it into an exception group.
+            if failure is not None:
+                raise failure
+            await _require_success(command)
+            if given_bytes != size_bytes:
+                raise DumpFailed("the command has ended before it has read the whole dump")
+
+    def check(self, spec: BackupSpec, task: Task) -> Dump:
+        """Return the schedule's dump, if its commands may run in `task`."""
+        if spec.dump is None:
+            raise DumpFailed(f"schedule {spec.name!r} makes no dumps")
+        if reason := explain_unapproved(self._state(), spec, task):
+            raise DumpFailed(reason)
+        return spec.dump
+
+    @asynccontextmanager
+    async def _run(
+        self, spec: BackupSpec, task: Task, build: Callable[[Dump], Sequence[str]]
+    ) -> AsyncIterator[ExecStream]:
+        dump = self.check(spec, task)
+        env = build_environment(dump, self._state().resolve_spec(task))
+        engine_id = task.status.engine_id or ""
+        with _translate_engine_errors():
+            async with self._engine.exec_stream(engine_id, build(dump), env=env, kill_at_end=True) as command:
+                yield command
+
+
+class _Output(AsyncIterator[bytes]):
+    """The stored form of a command's output, which ends with `mark` if it is whole."""
+
+    def __init__(self, command: ExecStream, mark: bytes, compression: Compression, stderr: StderrTail) -> None:
+        self._command = command
+        self._mark = mark
+        self._stderr = stderr
+        self._packer = DumpPacker(compression)
+        self._waiting = bytearray()
+        self._size_bytes = 0
+        self._is_done = False
+
+    async def __anext__(self) -> bytes:
+        # Readers take an empty piece for the end.
+        while not self._is_done:
+            output = await self._read()
+            if piece := await trio.to_thread.run_sync(partial(self._packer.pack, output, is_last=self._is_done)):
+                return piece
+        raise StopAsyncIteration
+
+    async def _read(self) -> bytes:
+        while len(self._waiting) < PIECE_BYTES and not self._is_done:
+            data = await _receive_stdout(self._command, self._stderr)
+            if not data:
+                await _require_success(self._command)
+                raise DumpFailed("the output of the command was cut off")
+            self._waiting += data
+            self._is_done = self._waiting.endswith(self._mark)
+        # The last bytes may be the beginning of the mark.
+        output = bytes(self._waiting[: -len(self._mark)])
+        del self._waiting[: -len(self._mark)]
+        self._size_bytes += len(output)
+        if self._is_done:
+            await self._finish()
+        return output
+
+    async def _finish(self) -> None:
+        with _translate_engine_errors():
+            await self._command.send(b"\n")
+        if await _receive_stdout(self._command, self._stderr):
+            raise DumpFailed("the command has left a process behind that still prints")
+        await _require_success(self._command)
+        if not self._size_bytes:
+            raise DumpFailed("the command has printed nothing")
+
+
+async def _receive_stdout(command: ExecStream, stderr: StderrTail) -> bytes:
+    """Return the next piece of stdout, or b"" at its end."""
+    with _translate_engine_errors():
+        while (received := await command.receive())[0] == "stderr":
+            stderr.add(received[1])
+    return received[1]
+
+
+async def _require_success(command: ExecStream) -> None:
+    with _translate_engine_errors():
+        status = await command.exit_code()
+    if status is None:
+        raise DumpFailed("the connection to the command was cut off")
+    if status != 0:
+        raise DumpFailed(f"the command has failed with status {status}")
+
+
+@contextmanager
+def _translate_engine_errors() -> Iterator[None]:
+    try:
+        yield
+    except EngineError as error:
+        raise DumpFailed(f"the command could not be run to its end: {error}") from error
