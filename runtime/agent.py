@@ -23,7 +23,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.service import Service, ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.awaited_ports import find_awaited_ports
-from consensus.queries.volume_groups import list_task_groups
+from consensus.queries.volume_groups import find_policy, list_task_groups
 from consensus.queries.writers import find_contested_volume, follows_when_ready
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine, Written
@@ -342,7 +342,7 @@ class Agent:
             if check_changed or task is not known or task_id in self._respecified:
                 self._respecified.discard(task_id)
                 spec, checks = numbered(state.resolve_spec(task)), self._checks_of(state, task)
-                has_mirrors = any(group.mirrors for group in list_task_groups(state, task))
+                has_mirrors = _may_have_mirrors(state, task)
                 desired = Desired(task, spec, checks, self._is_observed, find_awaited_ports(state, task), has_mirrors)
                 self._known[task_id] = task
                 tasks.feed(task_id, desired)
@@ -441,3 +441,11 @@ class Agent:
     async def _clean_scratch(self) -> None:
         await self._caught_up()
         await self.scratch.run(pause_s=self._config.engine_retry_last_s)
+
+
+def _may_have_mirrors(state: State, task: Task) -> bool:
+    """The policies count, too: after a power cut, the replica may lack the group that the leader has made of them."""
+    if not (state.volume_groups or state.volume_policies):
+        return False
+    policies = (find_policy(state, mount.name) for mount in state.resolve_spec(task).all_volumes)
+    return any(each.copies > 1 for each in policies) or any(group.mirrors for group in list_task_groups(state, task))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.commands import RescheduleTasks
 from consensus.model.node import Node, NodeStatus
+from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.writers import waits_for_node
 from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
@@ -20,6 +21,9 @@ def _waits(state: State, node: Node | None, task_id: str, wall_s: float) -> bool
     app = state.apps.get(task.app)
     if node is None or node.status is not NodeStatus.LOST or not task.wanted or app is None:
         return False
+    if any(group.fence == "armed" and group.failover is None for group in list_task_groups(state, task)):
+        # No successor can start before the lease has ended. If only the daemon was killed, it is back by then.
+        return True
     # The successor of a one-shot that has completed would do its work again.
     return task.has_completed or wall_s - node.status_since_s < app.spec.reschedule_after_s
 

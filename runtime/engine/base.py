@@ -321,6 +321,7 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
         data_root: the engine's directory on its machine; "" if unknown.
         has_containerd_store: whether its images are in the containerd at `containerd_socket` ("" if unknown) instead.
         limits_memory: False if it ignores limits of memory, as without the kernel's memory controller.
+        runtime: the name of the program that runs its containers, such as runc; "" if unknown.
         cdi_folders: where it looks for the files of devices; empty if it has no CDI, or that is turned off.
     """
 
@@ -335,6 +336,7 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
     containerd_socket: str = ""
     limits_memory: bool = True
     cdi_folders: tuple[str, ...] = ()
+    runtime: str = ""
 
 
 class VolumeState(Struct, frozen=True, kw_only=True):

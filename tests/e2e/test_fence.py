@@ -27,11 +27,7 @@ APP = {
 
 def test_a_writer_answers_only_while_it_has_a_lease(tmp_path, figure):
     with Lab(3) as lab, LabCluster(lab, data_dir=tmp_path / "cluster", options=["--pool-max-size", "512Mi"]) as cluster:
-        try:
-            _check(cluster, figure)
-        except BaseException:
-            print(cluster.log_tails())
-            raise
+        _check(cluster, figure)
 
 
 def _check(cluster, figure):

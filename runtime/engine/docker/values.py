@@ -271,6 +271,7 @@ def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
         # Podman's answer does not hold for cgroup v2.
         limits_memory=podman or info.memory_limit,
         cdi_folders=tuple(info.cdi_spec_dirs or ()),
+        runtime=info.default_runtime or "",
     )
 
 

@@ -53,6 +53,7 @@ class Info(Struct, rename="pascal"):
     driver_status: list[list[str]] | None = None
     containerd: Containerd | None = None
     memory_limit: bool = True
+    default_runtime: str | None = None
 
     @property
     def has_containerd_store(self) -> bool:

@@ -27,7 +27,7 @@ from runtime.supervision.restarts import keep_running
 from runtime.tasks.fences import Fences
 from runtime.volumes.fence.interface import FenceError, Kernel
 from runtime.volumes.fence.networks import Networks
-from runtime.volumes.fence.plan import FencePlan, expects_fence
+from runtime.volumes.fence.plan import FencePlan, check_runtime, expects_fence
 from runtime.volumes.mirrors.services import LeaseRequest
 from runtime.volumes.results import VolumeError
 
@@ -104,9 +104,12 @@ class FenceKeeper(Fences):
         # The groups that a report of this daemon has armed, or may yet arm.
         self._confirmed: set[str] = set()
         self._problems_since_s: dict[str, float] = {}
+        self._plan = FencePlan(fsm.state, node_id, is_current=False)
 
     def _make_plan(self) -> FencePlan:
-        return FencePlan(self._fsm.state, self._node_id, is_current=self._is_current)
+        if self._plan.state is not self._fsm.state or self._plan.is_current != self._is_current:
+            self._plan = FencePlan(self._fsm.state, self._node_id, is_current=self._is_current)
+        return self._plan
 
     async def run(self, replicas: Replicas) -> None:
         """Run until cancelled. The fences stay, and close when their leases end."""
@@ -223,22 +226,26 @@ class FenceKeeper(Fences):
         if plan.groups and trio.current_time() >= self._check_at_s:
             return True
         for group in plan.groups:
-            problem = self._find_problem(plan, group)
-            if group.failover is None and (
-                problem != group.unfenced or (not problem and (group.fence != "armed" or group.long_lease_s))
-            ):
+            if group.failover is None and not self._is_reported(group, self._find_problem(plan, group)):
                 return True
         return bool(self._problems_since_s)
+
+    def _is_reported(self, group: VolumeGroup, problem: str) -> bool:
+        if problem:
+            return problem == group.unfenced and group.id not in self._confirmed
+        return group.fence == "armed" and not group.long_lease_s
 
     def _find_problem(self, plan: FencePlan, group: VolumeGroup) -> str:
         volumes = plan.select_fenced(group.volumes)
         return self._obstacle or plan.explain_group(group) or self._networks.find_problem(volumes)
 
     async def _survey(self) -> bool:
-        """Find the networks that need fences. Return False if the engine did not list its containers."""
+        """Find the networks that need fences. Return False if the engine did not answer, or was not checked yet."""
         async with self._surveying:
             if self._make_plan().groups and trio.current_time() >= self._check_at_s:
-                await self._check_kernel()
+                with trio.move_on_after(_LIST_TIMEOUT_S):
+                    await self._check_machine()
+            is_checked = trio.current_time() < self._check_at_s
             if self._obstacle and not (self._searches or self._networks.by_number):
                 return True
             is_listed = await self._list_containers()
@@ -252,11 +259,14 @@ class FenceKeeper(Fences):
             if is_listed and self._searches:
                 self._searches = self._searches - 1 if self._networks.failures else 0
             self._found.set()
-            return is_listed
+            return is_listed and is_checked
 
-    async def _check_kernel(self) -> None:
+    async def _check_machine(self) -> None:
         try:
             await trio.to_thread.run_sync(self._kernel.check)
+            check_runtime((await self._engine.info()).runtime)
+        except EngineError as error:
+            log.debug("fences_not_checked", reason=str(error))
         except FenceError as error:
             self._obstacle, self._check_at_s = str(error), trio.current_time() + _CHECK_AGAIN_S
         else:
@@ -296,15 +306,15 @@ class FenceKeeper(Fences):
     async def _report(self, plan: FencePlan, group: VolumeGroup, *, is_complete: bool) -> None:
         """Report a change of the group's fence. `is_complete`: whether all its running containers are known."""
         now_s, problem = trio.current_time(), self._find_problem(plan, group)
-        if problem and problem != group.unfenced:
+        is_news = not self._is_reported(group, problem)
+        if problem and is_news:
             if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _LASTING_S:
                 log.warning("fence_not_armed", volumes=group.volumes, reason=problem)
                 if await self._propose(ReportFence(group=group.id, epoch=group.epoch, problem=problem)):
                     self._confirmed.discard(group.id)
             return
         self._problems_since_s.pop(group.id, None)
-        is_news = group.fence != "armed" or group.long_lease_s
-        if is_news and not problem and is_complete and self._networks.enforces(plan.select_fenced(group.keys), LEASE_S):
+        if is_news and is_complete and self._networks.enforces(plan.select_fenced(group.keys), LEASE_S):
             self._confirmed.add(group.id)
             await self._propose(ReportFence(group=group.id, epoch=group.epoch, extended_at=group.extended_at))
 

@@ -13,6 +13,9 @@ from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volume_copies import find_live_copy
 from consensus.queries.volume_groups import explain_unfenceable, find_group, is_in_pool, list_group_tasks
 from consensus.store.state import State
+from runtime.volumes.fence.interface import FenceError
+
+_PLAIN_RUNTIMES = ("runc", "crun", "youki", "nvidia")
 
 
 class FencePlan:
@@ -31,9 +34,9 @@ class FencePlan:
     """
 
     def __init__(self, state: State, node_id: str, *, is_current: bool) -> None:
-        self._state = state
+        self.state = state
         self._node_id = node_id
-        self._is_current = is_current
+        self.is_current = is_current
         self.groups = [each for each in state.volume_groups.values() if each.writer == node_id and each.fence != "off"]
         here = (copy for copy in state.live_copies.values() if copy.node_id == node_id)
         self.copies = {copy.engine_name: copy.volume for copy in here if is_pooled(copy.engine_name)}
@@ -45,15 +48,15 @@ class FencePlan:
 
     def select_fenced(self, volumes: Iterable[str]) -> frozenset[str]:
         """Return the copies that need a lease, for volumes by their names in the cluster."""
-        copies = (find_live_copy(self._state, name, self._node_id) for name in volumes)
+        copies = (find_live_copy(self.state, name, self._node_id) for name in volumes)
         return self.fenced.intersection(copy.engine_name for copy in copies if copy is not None)
 
     def select_for_task(self, task_id: str) -> frozenset[str]:
         """Return the copies that need a lease among those that any container of a task is to mount."""
-        task = self._state.tasks.get(task_id)
+        task = self.state.tasks.get(task_id)
         if task is None or not self.fenced:
             return frozenset()
-        return self.select_fenced(mount.name for mount in self._state.resolve_spec(task).all_volumes)
+        return self.select_fenced(mount.name for mount in self.state.resolve_spec(task).all_volumes)
 
     def choose(self, *, enforced: frozenset[str], mounted: frozenset[str], planned: frozenset[str]) -> frozenset[str]:
         """Return the copies that a network needs a lease on.
@@ -66,17 +69,17 @@ class FencePlan:
             planned: the fenced ones that its containers are to mount.
         """
         kept = enforced - self.released
-        if planned and self._is_current:
+        if planned and self.is_current:
             # A holder outlives the container that had the volume's data from before a restore.
             kept &= mounted | self.fenced
         return kept | planned | (mounted & self.fenced)
 
     def explain_group(self, group: VolumeGroup) -> str:
         """Return why the state rules out that a group is armed; "" if it does not."""
-        if outside := [name for name in group.volumes if not is_in_pool(self._state, name)]:
+        if outside := [name for name in group.volumes if not is_in_pool(self.state, name)]:
             return f"volume {short(outside[0])!r} is not in the storage pool yet"
-        for task in list_group_tasks(self._state, group):
-            if not task.ended and (reason := explain_unfenceable(self._state.resolve_spec(task))):
+        for task in list_group_tasks(self.state, group):
+            if not task.ended and (reason := explain_unfenceable(self.state.resolve_spec(task))):
                 return f"{task.id} {reason}"
         return ""
 
@@ -87,6 +90,12 @@ def expects_fence(state: State, volume: str) -> bool:
     if group is not None:
         return group.fence != "off"
     return policy is not None and policy.copies > 1 and policy.failover == "auto"
+
+
+def check_runtime(runtime: str) -> None:
+    """Raise FenceError unless containers use the host's network stack. Those of gVisor and Kata have their own."""
+    if runtime and not any(name in runtime for name in _PLAIN_RUNTIMES):
+        raise FenceError(f"the engine's runtime {runtime!r} may send packets past the kernel's rules")
 
 
 def is_granted(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:

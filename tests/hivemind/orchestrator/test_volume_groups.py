@@ -202,7 +202,7 @@ def test_no_mirror_is_discarded_while_the_writer_is_lost(command):
     cluster = make_copied()
     group = cluster.group
     cluster.set_status("n1", NodeStatus.LOST)
-    cluster.accepted(command)
+    cluster.accepted(c.RescheduleTasks([task.id for task in cluster.tasks("db")]), command)
     cluster.settle()
     assert isinstance(cluster(c.ArrangeGroups("n1", {group.id: group.epoch}, ())), Refusal)
     assert not cluster.state.mirror_discards

@@ -4,6 +4,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
@@ -86,7 +87,10 @@ class Engine(FakeEngine):
 
     def __init__(self, kernel):
         super().__init__()
-        self.kernel, self.first_instants = kernel, []
+        self.kernel, self.first_instants, self.runtime = kernel, [], "runc"
+
+    async def info(self):
+        return replace(await super().info(), runtime=self.runtime)
 
     def _set(self, engine_id, **changes):
         if changes.get("status") == "running":

@@ -14,6 +14,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.task import HOLDER, Health
 from consensus.model.volume_group import LEASE_S, VolumePolicy
 from consensus.replica.state_machine import StateMachine
+from tests.hivemind.orchestrator.test_volume_groups import make_copied
 from tests.runtime.volumes.fence.machine import NODE, Machine
 from tests.support.jumping_clock import clock_without_threads
 
@@ -248,6 +249,40 @@ async def test_a_node_that_cannot_fence_says_why_and_runs_the_app(cause, autojum
         await trio.sleep(100)
         assert machine.cluster.group.fence == ("armed" if cause == "kernel" else "wanted")
         assert bool(machine.fence.volumes) == (cause == "kernel")
+
+
+async def test_containers_with_a_network_stack_of_their_own_are_not_taken_for_fenced(autojump_clock):
+    machine = make_machine()
+    machine.engine.runtime = "runsc"
+    async with machine.daemon():
+        await trio.sleep(10)
+        assert machine.cluster.group.fence == "wanted"
+        assert "runtime 'runsc'" in machine.cluster.group.unfenced
+
+
+async def test_a_container_that_cannot_be_fenced_disarms_its_group_and_a_brief_failure_does_not(autojump_clock):
+    machine = make_machine()
+    async with machine.daemon():
+        await trio.sleep(5)
+        for duration_s, expected in ((1.5, "armed"), (30, "wanted")):
+            machine.kernel.problem = "not seen"
+            machine.engine.die(machine.list_running()[""].engine_id)
+            await trio.sleep(duration_s)
+            assert machine.cluster.group.fence == expected
+            machine.kernel.problem = ""
+            await trio.sleep(20)
+            assert machine.cluster.group.fence == "armed"
+            assert machine.status.serves
+
+
+def test_the_replica_of_a_lost_writer_is_replaced_only_when_the_failover_begins():
+    cluster = make_copied()
+    before = [task.id for task in cluster.tasks("db")]
+    cluster.set_status(NODE, NodeStatus.LOST)
+    assert [task.id for task in cluster.tasks("db")] == before
+    cluster.accepted(c.BeginFailover(cluster.group.id, cluster.group.epoch))
+    cluster.settle()
+    assert [task.node_id for task in cluster.tasks("db")] == [None]
 
 
 async def test_a_replica_that_no_fence_holds_starts_only_when_its_group_is_no_longer_armed(autojump_clock):
