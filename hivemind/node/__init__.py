@@ -10,6 +10,7 @@ api_deps.py           what the API gets of them; node_metrics.py: their metrics
 daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
 volume_watch.py       alerts about volumes that are full
+fence_parts.py        the fences around replicas whose volumes fail over by themselves
 copy_watch.py         alerts about copies of volumes that are late
 engine.py             which engine runs this node's tasks; engine_memory.py: remembers it on disk
 facts.py              engine, sizes and addresses of this node; fact_keeper.py: reports their changes
