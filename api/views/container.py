@@ -16,6 +16,7 @@ from consensus.model.quantity import Memory
 from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
+from consensus.model.volume_group import PolicyRequest
 from consensus.queries.stranded import describe_stranded
 from consensus.store.state import State
 
@@ -46,6 +47,7 @@ class MountView(Struct, frozen=True, omit_defaults=True):
     shared: bool | None = None
     sub_path: str | None = None
     per_replica: bool = False
+    policy: PolicyRequest | None = None
 
 
 class ResourcesView(Struct, frozen=True):

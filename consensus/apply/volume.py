@@ -15,6 +15,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.replica_volumes import OWNER, explain_taken_volume
 from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import make_default_policy
 
 
 def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
@@ -66,7 +67,8 @@ def seal_options(draft: Draft, command: SealMountOptions) -> AnyOutcome:
 def bind_first(draft: Draft, task: Task) -> None:
     """Bind the local volumes of `task` that have no node yet to the node of `task`."""
     spec = draft.state.specs[task.app, task.revision]
-    for mount in spec.all_volumes:
+    # Those with copies come first, because the others follow them into the storage pool.
+    for mount in sorted(spec.all_volumes, key=lambda mount: mount.policy is None or (mount.policy.copies or 1) == 1):
         name = mount.of_slot(task.slot).name
         volume = draft.state.volumes.get(name)
         if volume is None and mount.per_replica:
@@ -76,6 +78,8 @@ def bind_first(draft: Draft, task: Task) -> None:
                 labels={OWNER: short(task.app)},
                 created_at_s=draft.time_s,
             )
+            if mount.policy is not None:
+                draft.put(mount.policy.apply_to(make_default_policy(draft.state, name)))
         if volume is not None and volume.type == "local" and volume.node_id is None:
             bind_empty(draft, volume, task)
 

@@ -358,6 +358,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(kind, "data_directories"): 4 for kind in (AppSpec, JobSpec, SideContainer)},
     (DataMount, "writable"): 4,
     (VolumeMount, "no_copy"): 4,
+    (VolumeMount, "policy"): 4,
     (AppSpec, "image_volumes"): 4,
     **{(ScratchMount, name): 4 for name in ("executable", "mode", "uid", "gid")},
     (AppSpec, "endpoint_mode"): 4,

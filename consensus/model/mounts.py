@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from consensus.model.namespace import Name, Reference, short
 from consensus.model.quantity import Memory, memory_bytes, unreadable
+from consensus.model.volume_group import PolicyRequest
 
 AbsolutePath = Annotated[str, Meta(pattern=r"^/", max_length=4096)]
 _LONGEST_OF_REPLICAS = 56
@@ -35,6 +36,7 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
         per_replica: whether each replica has a volume of its own, which its successors find again: replica 2 of an app
             with volume `data` mounts `data-2`.
         no_copy: whether an empty volume stays empty. By default it gets the files that the image has at `mount_path`.
+        policy: with `per_replica`, the copies that each replica's volume is created with.
     """
 
     name: Reference
@@ -44,13 +46,14 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     sub_path: Annotated[str, Meta(min_length=1, max_length=4096)] | None = None
     per_replica: bool = False
     no_copy: bool = False
+    policy: PolicyRequest | None = None
 
     def of_slot(self, slot: int) -> VolumeMount:
         """The mount of the replica in `slot`. Its own volume has a single writer, unless `shared` is set."""
         if not self.per_replica:
             return self
         shared = False if self.shared is None else self.shared
-        return replace(self, name=f"{self.name}-{slot}", shared=shared, per_replica=False)
+        return replace(self, name=f"{self.name}-{slot}", shared=shared, per_replica=False, policy=None)
 
     def may_mean(self, volume: str) -> bool:
         """Whether a replica mounts `volume` here."""
@@ -225,6 +228,11 @@ def _volume_problems(where: str, mount: VolumeMount) -> Iterator[tuple[str, str]
     path = mount.sub_path
     if path is not None and (path.startswith("/") or "\0" in path or not {".", ".."}.isdisjoint(path.split("/"))):
         yield f"{where}.sub_path", f"expected a relative path without '..', got {path!r}"
+    if mount.policy is not None:
+        if not mount.per_replica:
+            yield f"{where}.policy", "expected per_replica: true, too: `volume update` changes other volumes"
+        for field, message in mount.policy.problems():
+            yield f"{where}.policy.{field}", message
     if mount.per_replica and len(short(mount.name)) > _LONGEST_OF_REPLICAS:
         yield (
             f"{where}.name",

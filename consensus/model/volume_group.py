@@ -12,9 +12,11 @@ failover  the promotion of a mirror after the loss of the writer
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal
+from typing import Annotated, Literal
 
-from msgspec import Struct
+from msgspec import Meta, Struct
+
+from consensus.model.quantity import Duration, duration_s
 
 MOST_COPIES = 9
 LONGEST_MAX_LOSS_S = 365 * 86400.0
@@ -55,6 +57,39 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
             yield "copies", f"expected a whole number from 1 to {MOST_COPIES}, got {self.copies}"
         if not 0 < self.max_loss_s <= LONGEST_MAX_LOSS_S:
             yield "max_loss", f"expected a duration above 0 and up to a year, got {self.max_loss_s:g} s"
+
+
+class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The copies and the failover of a local volume. Fields that are left out have the cluster's defaults.
+
+    Attributes:
+        copies: how many nodes have the data, with the writer.
+        pooled: whether the data belongs in the storage pool although it has no further copies.
+        max_loss: the greatest lag at which a copy takes over by itself.
+        failover: `manual` if a copy takes over only when a user promotes it.
+    """
+
+    copies: Annotated[int, Meta(ge=1, le=MOST_COPIES)] | None = None
+    pooled: bool | None = None
+    max_loss: Duration | None = None
+    failover: Literal["auto", "manual"] | None = None
+
+    def apply_to(self, policy: VolumePolicy) -> VolumePolicy:
+        """Return `policy` with the fields that are given. Raises ValueError if `max_loss` is no duration."""
+        return VolumePolicy(
+            volume=policy.volume,
+            copies=self.copies or policy.copies,
+            pooled=policy.pooled if self.pooled is None else self.pooled,
+            max_loss_s=policy.max_loss_s if self.max_loss is None else duration_s(self.max_loss),
+            failover=self.failover or policy.failover,
+        )
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """The errors that the types cannot catch, as pairs of field and message."""
+        try:
+            yield from self.apply_to(VolumePolicy(volume="")).problems()
+        except ValueError as error:
+            yield "max_loss", str(error)
 
 
 class PoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -30,6 +30,14 @@ def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
     return ""
 
 
+def list_coming_in_pool(state: State, spec: AppSpec, slot: int) -> list[str]:
+    """Return the volumes that are yet to be created for the replica in `slot`, and whose mounts ask for a pool."""
+    asking = (
+        each for each in spec.all_volumes if each.policy and (each.policy.pooled or (each.policy.copies or 1) > 1)
+    )
+    return [name for mount in asking if (name := mount.of_slot(slot).name) not in state.volumes]
+
+
 def make_owner_labels(state: State, name: str) -> dict[str, str]:
     """Return the label that gives the volume `name` to the app whose replica would mount it; none if there is no
     such app."""

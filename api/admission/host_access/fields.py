@@ -34,6 +34,7 @@ from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, 
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
 from consensus.model.volume import ServerAccess, Volume
+from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import Toleration
 from runtime.engine.image_build import BuildOptions
 
@@ -116,8 +117,9 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "name": Rule(power=values.bound_volume),
         "sub_path": Rule(reserved=values.host_sub_path),
         **_all(CONFINED, "mount_path read_only per_replica no_copy"),
-        "shared": FREE,
+        **_all(FREE, "shared policy"),
     },
+    PolicyRequest: _all(FREE, "copies pooled max_loss failover"),
     BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
     ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
     DataDirectory: _all(CONFINED, "mount_path empty"),

@@ -40,10 +40,12 @@ def _count_missing(state: State, spec: AppSpec) -> int:
     names = {short(mount.name) for mount in spec.all_volumes if mount.per_replica}
     own = (short(name).rpartition("-") for name, row in state.volumes.items() if row.namespace == spec.namespace)
     present = sum(name in names and slot.isdecimal() and 1 <= int(slot) <= spec.most_replicas for name, _, slot in own)
-    # They get the cluster's default, or the copies of a volume that all replicas mount.
+    # They get the copies of their mounts, the cluster's default, or those of a volume that all replicas mount.
     homes = map_homes(state, "volumes")
     shared = [
         find_or_make_key(homes, spec.namespace, short(each.name)) for each in spec.all_volumes if not each.per_replica
     ]
-    copies = max(make_default_policy(state, "").copies, *(count_copies(state, name) for name in shared), 1)
+    default = make_default_policy(state, "").copies
+    asked = ((mount.policy and mount.policy.copies) or default for mount in spec.all_volumes if mount.per_replica)
+    copies = max(*asked, *(count_copies(state, name) for name in shared), 1)
     return (len(names) * spec.most_replicas - present) * copies

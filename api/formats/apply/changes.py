@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
 from api.formats.apply.notes import Note
+from api.formats.apply.volume_policies import describe_policy, list_policy_changes
 from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec
@@ -26,10 +27,13 @@ from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting
 from consensus.model.versions import version_id, written
+from consensus.model.volume import Volume
+from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.namespaces import map_homes
+from consensus.queries.volume_groups import find_policy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -270,12 +274,25 @@ def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Plan
                 f"volumes.{name}: external, but there is none in namespace {namespace!r}; create it with"
                 f" `hivemind volume create {name} --namespace {namespace}`"
             )
+    updates = {
+        short(volume.name): _plan_policy(state, namespace, volume, request)
+        for volume, request in list_policy_changes(state, namespace, wanted)
+    }
     for name, volume in wanted.volumes.items():
         if _find_key(state, "volumes", namespace, name) in state.volumes:
-            yield Planned("volume", name, "none")
+            yield updates.pop(name, Planned("volume", name, "none"))
         else:
             body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
+            body |= _make_body(wanted.volume_policies.get(name, PolicyRequest()))
             yield Planned("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
+    yield from updates.values()  # those of single replicas
+
+
+def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> Planned:
+    name, present = short(volume.name), find_policy(state, volume.name)
+    update = _make_operation("PATCH", f"/volumes/{name}", namespace, _make_body(request))
+    before, after = describe_policy(present), describe_policy(request.apply_to(present))
+    return Planned("volume", name, "update", update, before=before, after=after)
 
 
 def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:

@@ -18,6 +18,7 @@ from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
+from api.formats.apply.volume_policies import note_policies
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.specs import data_body, image_pins
@@ -96,7 +97,11 @@ async def deploy(
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
 
-    wanted = replace(wanted, notes=(*wanted.notes, *note_volume_differences(call.state, namespace, wanted)))
+    on_volumes = (
+        *note_volume_differences(call.state, namespace, wanted),
+        *note_policies(call.state, namespace, wanted, dry_run=dry_run),
+    )
+    wanted = replace(wanted, notes=(*wanted.notes, *on_volumes))
     # A rebuilt image of the cluster is a change, although its name is the same.
     held = image_pins.pin_held_images(call.state, (*wanted.apps.values(), *wanted.jobs.values()), namespace)
     wanted = replace(
@@ -137,8 +142,9 @@ async def deploy(
     if dry_run:
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields, pins) for each in planned])
+        done = Deployed(objects, [])
     else:
-        objects = await _carry_out(call, planned, more)
+        done = await _carry_out(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
     ignored = [
@@ -147,7 +153,9 @@ async def deploy(
         *warn_of_domain_ports(call, specs),
         *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
     ]
-    return Deployed(objects, [*map(str, wanted.notes), *pins.warnings, *call.image_warnings, *ignored])
+    return Deployed(
+        done.objects, [*map(str, wanted.notes), *done.warnings, *pins.warnings, *call.image_warnings, *ignored]
+    )
 
 
 async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
@@ -212,7 +220,7 @@ async def delete(
         ],
         {find_or_make_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
     )
-    return await _carry_out(call, planned, more)
+    return (await _carry_out(call, planned, more)).objects
 
 
 def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
@@ -226,13 +234,21 @@ def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection
             raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
 
 
-async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> list[DeployedObject]:
+async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> Deployed:
+    """The result has the warnings about the copies of volumes."""
     operations = [each.operation for each in planned if each.operation is not None]
     titles = [f"{each.kind} {each.name}" for each in planned if each.operation is not None]
     operations += [*(operation for each in planned for operation in each.follow_ups), *more.values()]
     titles += [*(f"{each.kind} {each.name}" for each in planned for _ in each.follow_ups), *more]
     results = iter(await run_atomically(call, operations, titles=titles) if operations else ())
-    return [_describe_object(each, None if each.operation is None else next(results).data) for each in planned]
+    answers = [(each, None if each.operation is None else next(results).data) for each in planned]
+    warnings = [
+        f"volume {each.name}: {warning}"
+        for each, answer in answers
+        if each.kind == "volume"
+        for warning in getattr(answer, "warnings", ())
+    ]
+    return Deployed([_describe_object(each, answer) for each, answer in answers], warnings)
 
 
 def _describe_object(planned: Planned, done: object = None) -> DeployedObject:

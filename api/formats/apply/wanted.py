@@ -16,6 +16,7 @@ from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pattern_words import reword_pattern
 from consensus.model.volume import Volume
+from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 
 OWNER = "hivemind.release"
@@ -58,6 +59,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
     Attributes:
         external: volumes that must exist already.
+        volume_policies: by volume, the copies that the file asks for.
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
         unsized: the apps whose number of replicas the file leaves open.
@@ -71,6 +73,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     secrets: Mapping[str, ComposeContent]
     configs: Mapping[str, ComposeContent]
     external: frozenset[str] = frozenset()
+    volume_policies: Mapping[str, PolicyRequest] = {}
     jobs: Mapping[str, JobSpec] = {}
     repeated: frozenset[str] = frozenset()
     starts: bool = False

@@ -227,6 +227,7 @@ class ComposeVolume(Struct, frozen=True, kw_only=True):
     driver: str | None = None
     driver_opts: Texts = field(default_factory=dict)
     labels: Texts = field(default_factory=dict)
+    extension: dict[str, Any] | None = field(default=None, name="x-hivemind")
 
 
 class ComposeProject(Struct, frozen=True, kw_only=True):
@@ -238,3 +239,4 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
     networks: dict[str, ComposeNetwork | None] = field(default_factory=dict)
     secrets: dict[str, ComposeContent] = field(default_factory=dict)
     configs: dict[str, ComposeContent] = field(default_factory=dict)
+    extension: dict[str, Any] | None = field(default=None, name="x-hivemind")

@@ -18,6 +18,7 @@ from api.formats.compose.routes import add_routes
 from api.formats.compose.service import ServiceMapping
 from api.formats.compose.shared_network import join_shared_networks
 from api.formats.compose.traefik_static import is_traefik
+from api.formats.compose.volume_settings import read_volume_policies
 from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.expansion import Allowance
@@ -65,12 +66,14 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         message = "without `memswap_limit`, a service gets no swap beyond its memory limit"
         notes.append(Note("services", f"{message}: {', '.join(sorted(limited))}"))
     volumes, external = _translate_volumes(project, stack, notes)
+    policies = read_volume_policies(project, volumes, apps, notes)
     return Wanted(
         apps=apps,
         volumes=volumes,
         secrets={**routes.secrets, **_translate_contents(project.secrets, "secrets", notes)},
         configs=_translate_contents(project.configs, "configs", notes),
         external=external,
+        volume_policies=policies,
         unsized=frozenset(unsized),
         unnumbered_ports={
             name: ports

@@ -63,7 +63,7 @@ def add_routes(
     translated: list[Translated] = []
     for name, app in apps.items():
         place = f"services.{name}"
-        extension = _restore_types(services[name].get(EXTENSION) or {})
+        extension = restore_types(services[name].get(EXTENSION) or {})
         given = convert_or_note(extension, _Extension, f"{place}.{EXTENSION}", notes)
         if given is None:
             continue
@@ -95,7 +95,7 @@ def add_routes(
     return Routed(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
 
 
-def _restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
+def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
     """Return `value` with the numbers and flags that an app file would have, where the field's type `kind` has them.
 
     The scalars of compose files are texts, as are the values of variables.
@@ -105,9 +105,9 @@ def _restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
         match each, value:
             case inspect.StructType(fields=fields), dict():
                 kinds = {field.encode_name: field.type for field in fields}
-                return {name: _restore_types(item, kinds.get(name, inspect.AnyType())) for name, item in value.items()}
+                return {name: restore_types(item, kinds.get(name, inspect.AnyType())) for name, item in value.items()}
             case inspect.ListType(item_type=item_kind) | inspect.VarTupleType(item_type=item_kind), list():
-                return [_restore_types(item, item_kind) for item in value]
+                return [restore_types(item, item_kind) for item in value]
             case inspect.BoolType(), str() if value.lower() in FLAGS:
                 return FLAGS[value.lower()]
             case inspect.IntType(), str() if _INTEGER.fullmatch(value):

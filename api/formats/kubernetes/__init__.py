@@ -10,5 +10,6 @@ contents.py      the keys of ConfigMaps and Secrets
 objects.py       the fields of Kubernetes objects that are honoured
 other_fields.py  notes on the other ones
 storage.py       PersistentVolumes, their claims, and NFS shares
+storage_classes.py  storage classes, which give claims copies on other nodes
 quantities.py    ``100m`` and ``128Mi``
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -37,6 +38,7 @@ from api.formats.kubernetes.other_fields import check_fields
 from api.formats.kubernetes.pod import PodMapping
 from api.formats.kubernetes.policies import NotCarried, translate_policy
 from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volume
+from api.formats.kubernetes.storage_classes import StorageClasses
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.expansion import Allowance
@@ -44,6 +46,7 @@ from consensus.model.job import JobSpec
 from consensus.model.namespace import name_from
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.volume import Volume
+from consensus.model.volume_group import PolicyRequest
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
@@ -56,7 +59,6 @@ _IGNORED = {
     "Namespace": "ignored: a namespace exists while it has objects",
     "ServiceAccount": _NO_EFFECT,
     "PriorityClass": "ignored: use `hivemind priority-class`",
-    "StorageClass": "ignored: claims without a PersistentVolume get volumes of the cluster",
     "IngressClass": "ignored: every node answers the domains of Ingresses itself",
 }
 _GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
@@ -149,6 +151,11 @@ class _Manifests:
         """By app, its ports in Services of type NodePort that name no `nodePort`."""
         self._pods: list[Pod] = []
         """Those of the apps and jobs."""
+        self._volume_policies: dict[str, PolicyRequest] = {}
+
+    @cached_property
+    def _classes(self) -> StorageClasses:
+        return StorageClasses(self._list_kind("StorageClass"), self._notes)
 
     def wanted(self) -> Wanted:
         for document in self._documents:
@@ -218,6 +225,7 @@ class _Manifests:
             secrets=contents("Secret"),
             configs=contents("ConfigMap"),
             external=frozenset(),
+            volume_policies=self._volume_policies,
             unsized=unsized,
             unnumbered_ports={
                 name: [Port(**port) for port in ports] for name, ports in self._unnumbered.items() if name in apps
@@ -282,8 +290,17 @@ class _Manifests:
         return {**fields, "labels": {name: value or "" for name, value in labels.items()}}
 
     def _map_app(self, place: str, name: str, kind: str, workload: Workload) -> dict[str, Any]:
-        claims = frozenset(claim.metadata.name for claim in workload.volume_claim_templates or ())
-        fields = self._map_pod(place, workload.template, claims)
+        requests = {
+            claim.metadata.name: self._classes.find_request(
+                claim.spec.storage_class_name, f"{place}.volumeClaimTemplates[{claim.metadata.name}].spec"
+            )
+            for claim in workload.volume_claim_templates or ()
+        }
+        fields = self._map_pod(place, workload.template, frozenset(requests))
+        for container in (fields, *fields["init_containers"], *fields["sidecars"]):
+            for mount in container["volumes"]:
+                if mount.get("per_replica") and (request := requests[mount["name"]]) is not None:
+                    mount["policy"] = msgspec.to_builtins(request)
         for mount in fields["volumes"]:
             if mount.get("per_replica"):
                 # As in Kubernetes, where data-web-0 is the claim `data` of the pod web-0.
@@ -504,9 +521,11 @@ class _Manifests:
     def _map_volumes(self) -> Iterator[tuple[str, Volume]]:
         claims = self._read_specs("PersistentVolumeClaim", ClaimSettings)
         persistent = self._read_specs("PersistentVolume", PersistentVolumeSettings)
-        yield from (
-            (each.name, each) for each in make_claimed_volumes(self._namespace, claims, persistent, self._notes)
-        )
+        for claimed, request in make_claimed_volumes(self._namespace, claims, persistent, self._classes, self._notes):
+            if request is not None:
+                self._volume_policies[claimed.name] = request
+            yield claimed.name, claimed
+        self._classes.note_unused()
         for pod in self._pods:
             for volume in pod.volumes or ():
                 if volume.nfs is not None:
@@ -537,6 +556,7 @@ class _Manifests:
         """Add notes on the objects that have no counterpart."""
         known = {*APPS, "ConfigMap", "Secret", "Service", "Job", "CronJob", "PersistentVolumeClaim"}
         known |= {"PersistentVolume", "Ingress", "PodDisruptionBudget", "HorizontalPodAutoscaler", "NetworkPolicy"}
+        known |= {"StorageClass"}
         without_token = {
             document["metadata"]["name"]
             for document in self._list_kind("ServiceAccount")

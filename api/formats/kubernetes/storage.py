@@ -8,22 +8,25 @@ from typing import Any
 from api.formats.apply.notes import Note
 from api.formats.kubernetes.objects import ClaimSettings, PersistentVolumeSettings, Share
 from api.formats.kubernetes.quantities import parse_quantity
+from api.formats.kubernetes.storage_classes import StorageClasses
 from consensus.model.namespace import name_from
 from consensus.model.volume import Volume
+from consensus.model.volume_group import PolicyRequest
 
 
 def make_claimed_volumes(
     namespace: str,
     claims: Mapping[str, ClaimSettings],
     persistent: Mapping[str, PersistentVolumeSettings],
+    classes: StorageClasses,
     notes: list[Note],
-) -> Iterator[Volume]:
-    """Yield a volume for each of `claims`: the `persistent` one that fits, or else one of the cluster."""
+) -> Iterator[tuple[Volume, PolicyRequest | None]]:
+    """Yield a volume for each of `claims`: the `persistent` one that fits, or else a local one with its copies."""
     free = dict(persistent)
     # Those that name a volume come first.
     for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
         place = f"PersistentVolumeClaim {name}"
-        found = _find_fitting(name, claim, free)
+        found, request = _find_fitting(name, claim, free), None
         if found is not None:
             fields = _translate_source(free.pop(found))
             if fields is None:
@@ -33,13 +36,14 @@ def make_claimed_volumes(
             if claim.volume_name:
                 message = f"ignored: PersistentVolume {claim.volume_name!r} is not in these manifests"
                 notes.append(Note(f"{place}.volumeName", message))
+            request = classes.find_request(claim.storage_class_name, place)
             try:
                 requested = (claim.resources.requests or {}).get("storage")
                 fields = {"size": None if requested is None else int(parse_quantity(requested))}
             except ValueError as error:
                 notes.append(Note(f"{place}.storage", str(error), refused=True))
                 continue
-        yield Volume(name=name.lower(), namespace=namespace, created_at_s=0.0, **fields)
+        yield Volume(name=name.lower(), namespace=namespace, created_at_s=0.0, **fields), request
     notes += [Note(f"PersistentVolume {name}", "ignored: no claim in these manifests fits") for name in free]
 
 

@@ -217,6 +217,7 @@ class Mount(Struct, frozen=True, kw_only=True):
     shared: bool | None = None
     sub_path: str | None = None
     per_replica: bool = False
+    policy: dict[str, Any] | None = None
 
 
 class AppDetail(App, frozen=True, kw_only=True):

@@ -46,14 +46,14 @@ class PoolNeed(Struct, frozen=True):
     problems: tuple[tuple[str, str], ...]
 
 
-def find_pool_need(state: State, volumes: Collection[str]) -> PoolNeed | None:
-    """`Demand.pool` for a task that mounts `volumes`.
+def find_pool_need(state: State, volumes: Collection[str], coming: Collection[str] = ()) -> PoolNeed | None:
+    """`Demand.pool` for a task that mounts `volumes`, of which `coming` are yet to be created, in a pool.
 
     A node that has the data already is never rejected, and the cluster's defaults keep no task from a node.
     """
     policies = (state.volume_policies.get(name) for name in sorted(volumes))
     new = [each.volume for each in policies if each and each.needs_pool and state.volumes[each.volume].node_id is None]
-    for name in new:
+    for name in (*new, *coming):
         problems = tuple(
             (node_id, report.problem if (report := state.storage_pools.get(node_id)) else "it has not reported yet")
             for node_id in sorted(state.nodes)

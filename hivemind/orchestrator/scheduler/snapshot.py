@@ -15,7 +15,7 @@ from consensus.model.task import Task
 from consensus.queries.confinement import is_confined
 from consensus.queries.devices import map_device_holders
 from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.replica_volumes import find_foreign_volume
+from consensus.queries.replica_volumes import find_foreign_volume, list_coming_in_pool
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
@@ -123,7 +123,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
                     demand,
                     foreign_volume=find_foreign_volume(state, spec, slot) if slot else "",
                     volume_paths=state.list_volume_paths(spec),
-                    pool=find_pool_need(state, demand.volumes),
+                    pool=find_pool_need(state, demand.volumes, list_coming_in_pool(state, spec, slot)),
                 )
         revision = task.revision if task.app in state.changing_apps else None
         pending.append((task, PendingTask(task.id, task.app, demand, revision, task.bound_to or None)))

@@ -1,7 +1,7 @@
 """Writes out the short forms of a compose file, and gives values their types.
 
 The result has the shape of ``docker compose config --format json``. Keys that begin with ``x-`` are dropped, except
-`x-hivemind` of services, and unknown ones are errors.
+`x-hivemind` of services, of volumes and at the top, and unknown ones are errors.
 """
 
 from __future__ import annotations
@@ -400,6 +400,7 @@ _SERVICE = _make_object_converter(
     **{"x-hivemind": _accept_anything},
 )
 _CONTENT = {"file": _convert_path, "environment": _TEXT, "content": _TEXT, "template_driver": _TEXT}
+_VOLUME_SETTINGS = {"x-hivemind": _make_scalar_converter(parse_mapping)}
 _NULLABLE = frozenset({"command", "entrypoint"})
 _PROJECT: Mapping[str, Convert] = {
     "name": _TEXT,
@@ -419,8 +420,9 @@ _PROJECT: Mapping[str, Convert] = {
             ipam=_accept_anything,
         )
     ),
-    "volumes": _make_map_converter(_make_external_converter(driver=_TEXT, driver_opts=_LABELS)),
+    "volumes": _make_map_converter(_make_external_converter(driver=_TEXT, driver_opts=_LABELS, **_VOLUME_SETTINGS)),
     "secrets": _make_map_converter(_make_external_converter(**_CONTENT, driver=_TEXT, driver_opts=_LABELS)),
     "configs": _make_map_converter(_make_external_converter(**_CONTENT)),
     "models": _accept_anything,
+    **_VOLUME_SETTINGS,
 }

@@ -21,6 +21,7 @@ from api.formats.text_files import decode_file
 from consensus.model.expansion import Allowance, TooLarge
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+_EXTENSION = "x-hivemind"
 _DEEPEST = 50
 """The longest chain of `include` or `extends`."""
 GROWTH = "aliases, variables, ranges of ports, `extends` and other files"
@@ -210,6 +211,16 @@ def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
     return {**service, "depends_on": needed} if needed else dict(service)
 
 
+def _confine_settings(included: dict[str, Any]) -> dict[str, Any]:
+    """Return an included project with the `x-hivemind` of its top at its own local volumes, and so at no others."""
+    settings = {field: value for field, value in included.pop(_EXTENSION, {}).items() if field != "routes"}
+    volumes = included.get("volumes", {})
+    for name, volume in volumes.items() if settings else ():
+        if not (volume.get("external") or any(volume.get("driver_opts", {}).values())):
+            volumes[name] = {**volume, _EXTENSION: {**settings, **volume.get(_EXTENSION, {})}}
+    return included
+
+
 def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
     """Yield the sources of all mounts as they are written, in a valid document."""
     for service in (document.get("services") or {}).values():
@@ -319,7 +330,7 @@ class _Loader:
             **read_project_variables(folder, env_files, self.read, scope.variables, self.allowance),
             **scope.variables,
         }
-        return self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1)
+        return _confine_settings(self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1))
 
     def _extend(
         self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]

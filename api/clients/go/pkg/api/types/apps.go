@@ -328,6 +328,22 @@ type Volume struct {
 	PerReplica bool `json:"per_replica,omitempty"`
 	// NoCopy: whether an empty volume stays empty. By default it gets the files that the image has at MountPath.
 	NoCopy bool `json:"no_copy,omitempty"`
+	// Policy: with PerReplica, the copies that each replica's volume is created with.
+	Policy *PolicyRequest `json:"policy,omitempty"`
+
+	rest string // of a newer server
+}
+
+// PolicyRequest is the copies and the failover of a local volume. Fields that are left out have the cluster's defaults.
+type PolicyRequest struct {
+	// Copies: how many nodes have the data, with the writer.
+	Copies *int `json:"copies,omitempty"`
+	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	Pooled *bool `json:"pooled,omitempty"`
+	// MaxLoss: the greatest lag at which a copy takes over by itself.
+	MaxLoss Quantity `json:"max_loss,omitempty"`
+	// Failover: manual if a copy takes over only when a user promotes it.
+	Failover string `json:"failover,omitempty"`
 
 	rest string // of a newer server
 }

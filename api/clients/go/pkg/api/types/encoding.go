@@ -170,6 +170,18 @@ func (v Volume) MarshalJSON() ([]byte, error) {
 	return marshal(plain(v), v.rest)
 }
 
+// UnmarshalJSON keeps the fields that PolicyRequest lacks.
+func (p *PolicyRequest) UnmarshalJSON(data []byte) error {
+	type plain PolicyRequest
+	return unmarshal(data, (*plain)(p), &p.rest)
+}
+
+// MarshalJSON adds the fields that PolicyRequest lacks.
+func (p PolicyRequest) MarshalJSON() ([]byte, error) {
+	type plain PolicyRequest
+	return marshal(plain(p), p.rest)
+}
+
 // UnmarshalJSON keeps the fields that Toleration lacks.
 func (t *Toleration) UnmarshalJSON(data []byte) error {
 	type plain Toleration

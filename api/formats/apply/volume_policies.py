@@ -1,0 +1,91 @@
+"""The copies and the failover that a file asks for its volumes. Pure.
+
+A deploy sets only the fields that the file names. So it deletes a copy only if the file has a lower number.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Wanted, convert_or_note
+from consensus.model.namespace import in_command, short
+from consensus.model.volume import Volume
+from consensus.model.volume_group import PolicyRequest, VolumePolicy
+from consensus.queries.namespaces import map_homes
+from consensus.queries.replica_volumes import OWNER
+from consensus.queries.volume_groups import find_policy, is_in_pool, list_with_data, make_default_policy
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+def read_request(value: Any, place: str, notes: list[Note]) -> PolicyRequest | None:
+    """Return `value`, which is at `place` of a file. If it is invalid, the reason is added to `notes`."""
+    request = convert_or_note(value, PolicyRequest, place, notes)
+    problems = [] if request is None else list(request.problems())
+    notes += [Note(f"{place}.{field}", message, refused=True) for field, message in problems]
+    return None if problems else request
+
+
+def list_policy_changes(state: State, namespace: str, wanted: Wanted) -> Iterator[tuple[Volume, PolicyRequest]]:
+    """Yield the existing volumes whose policy differs from what the file asks for."""
+    for volume, request in _list_existing(state, namespace, wanted):
+        present = find_policy(state, volume.name)
+        if _has_policy(volume) and request.apply_to(present) != present:
+            yield volume, request
+
+
+def describe_policy(policy: VolumePolicy) -> PolicyRequest:
+    """Return the policy with the fields of files."""
+    return PolicyRequest(
+        copies=policy.copies, pooled=policy.pooled, max_loss=f"{policy.max_loss_s:.10g}s", failover=policy.failover
+    )
+
+
+def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool) -> Iterator[Note]:
+    """Yield notes on the copies that a deploy deletes, and on those that it keeps although the file has none."""
+    for volume, request in _list_existing(state, namespace, wanted):
+        place, before = f"volume {short(volume.name)}", find_policy(state, volume.name)
+        after = request.apply_to(before)
+        if not _has_policy(volume):
+            if after.needs_pool:
+                yield Note(place, "gets no copies and no pool: it exists already, and is a snapshot or not local")
+        elif request.copies is None and before.copies > make_default_policy(state, volume.name).copies:
+            command = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies 1"
+            yield Note(place, f"keeps its {before.copies} copies, which the file does not name; `{command}` ends them")
+        elif after.copies < before.copies:
+            yield Note(place, f"goes from {before.copies} copies to {after.copies}, as the file says")
+        elif dry_run and after.needs_pool and not before.needs_pool and _is_outside(state, volume):
+            # The update itself warns of that.
+            yield Note(place, "its data moves into the storage pool, which restarts its apps once")
+
+
+def _has_policy(volume: Volume) -> bool:
+    return volume.type == "local" and not volume.snapshot
+
+
+def _is_outside(state: State, volume: Volume) -> bool:
+    """Return whether the volume has data, and that is not in the storage pool."""
+    has_data = volume.node_id is not None and bool(list_with_data(state, [volume.name], volume.node_id))
+    return has_data and not is_in_pool(state, volume.name)
+
+
+def _list_existing(state: State, namespace: str, wanted: Wanted) -> Iterator[tuple[Volume, PolicyRequest]]:
+    """Yield the volumes of the file that exist, with those of single replicas, and what it asks for each."""
+    homes = map_homes(state, "volumes")
+    for name in wanted.volumes:
+        if (volume := state.volumes.get(find_or_make_key(homes, namespace, name))) is not None:
+            yield volume, wanted.volume_policies.get(name, PolicyRequest())
+    requests = {
+        (app, mount.name): mount.policy or PolicyRequest()
+        for app, spec in wanted.apps.items()
+        for mount in spec.all_volumes
+        if mount.per_replica
+    }
+    for key, volume in sorted(state.volumes.items()) if requests else ():
+        stem, _, slot = short(key).rpartition("-")
+        request = requests.get((volume.labels.get(OWNER, ""), stem))
+        is_own = volume.namespace == namespace and slot.isdecimal() and short(key) not in wanted.volumes
+        if request is not None and is_own:
+            yield volume, request

@@ -1,0 +1,49 @@
+"""`x-hivemind` of volumes, and at the top of a compose file for all of them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec import inspect
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.volume_policies import read_request
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.routes import EXTENSION, restore_types
+from consensus.model.app_spec import AppSpec
+from consensus.model.volume import Volume
+from consensus.model.volume_group import PolicyRequest
+
+
+def read_volume_policies(
+    project: ComposeProject, volumes: Mapping[str, Volume], apps: Mapping[str, AppSpec], notes: list[Note]
+) -> dict[str, PolicyRequest]:
+    """Return what the project asks for `volumes`, by name. A volume's own fields win over those at the top.
+
+    The top is not for volumes that cannot have copies: external ones, those of other types, and those of global apps.
+    """
+    # Files keep settings for several services at the top, under an anchor.
+    top = {field: value for field, value in (project.extension or {}).items() if field != "routes"}
+    defaults = _read(top, EXTENSION, notes) or PolicyRequest()
+    on_each_node = {mount.name for app in apps.values() if app.is_global for mount in app.all_volumes}
+    requests = {}
+    for key, declared in project.volumes.items():
+        name, place = key.lower(), f"volumes.{key}.{EXTENSION}"
+        own = _read(declared.extension, place, notes) if declared is not None and declared.extension else None
+        if declared is not None and declared.external:
+            problem = "the stack does not change external volumes: use `hivemind volume update`"
+        elif volumes[name].type != "local":
+            problem = f"only local volumes have it, and this one is of type {volumes[name].type}"
+        else:
+            base = PolicyRequest() if name in on_each_node else defaults
+            requests[name] = base if own is None else replace(base, **msgspec.to_builtins(own))
+            continue
+        if own is not None:
+            notes.append(Note(place, problem, refused=True))
+    return {name: request for name, request in requests.items() if request != PolicyRequest()}
+
+
+def _read(fields: Mapping[str, object], place: str, notes: list[Note]) -> PolicyRequest | None:
+    return read_request(restore_types(fields, inspect.type_info(PolicyRequest)), place, notes)
