@@ -9,6 +9,7 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
+from consensus.commands import BeginHandover, CancelHandover, DelayHandover
 from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import list_copy_notes
@@ -107,3 +108,35 @@ async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: 
         result: Result = await hivemind("volume", "promote", "data", "-n", "shop", "--yes", "--timeout", timeout)
         nursery.cancel_scope.cancel()
     assert (result.exit_code, text in result.output) == (code, True), result.output
+
+
+async def test_a_move_shows_its_steps_and_can_be_cancelled(world: Any, hivemind: Any, bridge: Any) -> None:
+    await world.copy("data", "wal")
+    for words in ((), ("node-2", "--cancel")):
+        assert (await hivemind("volume", "move", "data", *words)).exit_code == Exit.USAGE
+
+    async def cancel() -> None:
+        # The read before the move, and two looks: the first one has been printed by then.
+        while sum(answer[0] == "GET" for answer in bridge.answers) < 3:  # noqa: ASYNC110
+            await trio.sleep(0.05)
+        await world.do(CancelHandover("data", world.find_group("data").handover.since_s, "a user cancelled the move"))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cancel)
+        moved = await hivemind("volume", "move", "data", "node-2")
+    assert moved.exit_code == Exit.CONFLICT
+    assert "data, wal: the latest changes go to node-2, while the apps run" in moved.stderr
+    assert "a user cancelled the move" in moved.stderr
+
+    await world.do(BeginHandover("data", "node-3"))
+    assert (await hivemind("volume", "move", "data", "--cancel")).exit_code == 0
+    assert world.find_group("data").handover is None
+
+
+async def test_a_drain_that_times_out_names_the_volume_that_is_left(world: Any, hivemind: Any) -> None:
+    await world.copy("data")
+    group = world.find_group("data")
+    await world.do(DelayHandover(group.id, group.epoch, "no room"))
+    drained = await hivemind("node", "drain", "node-1", "--wait", "--timeout", "0.5")
+    assert drained.exit_code == Exit.GENERAL
+    assert "1 volume is left on node-1\n  data: volume data stays for now: no room" in drained.stderr

@@ -12,10 +12,11 @@ from hivemind.cli.exits import print_remark
 from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row
 from hivemind.client.address import path_part
-from hivemind.client.errors import ClientError
+from hivemind.client.errors import ApiError, ClientError
 
 if TYPE_CHECKING:
     from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
 
 _FIRST_LOOK_S = 0.3
 
@@ -36,8 +37,20 @@ def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
         raise click.UsageError("expected either NODE or --cancel")
     if node is None:
         show(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
-    else:
+    elif session.ask(lambda client: _is_in_pool(client, path)):
         show(session.output, session.run(lambda client: _move(client, path, node)))
+    else:
+        show(session.output, session.ask(lambda client: copy_data(client, f"{path}/move", {"node": node})))
+
+
+async def _is_in_pool(client: AsyncRequests, path: str) -> bool:
+    """Return whether the move has steps to show."""
+    try:
+        return bool((await client.get(path)).get("in_pool"))
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return False  # A user may have the permission to move, and not to read.
 
 
 async def _move(client: Client, path: str, node: str) -> Any:
@@ -57,7 +70,7 @@ async def _move(client: Client, path: str, node: str) -> Any:
 
 
 async def _show_progress(client: Client, path: str) -> None:
-    """Print each step of a move that the nodes carry out. Other moves have no steps."""
+    """Print each step of the volume's move."""
     import trio
 
     from hivemind.cli.waits.polling import look_until
@@ -69,7 +82,7 @@ async def _show_progress(client: Client, path: str) -> None:
         try:
             volume = await client.get(path)
         except ClientError:
-            return True  # A user may have the permission to move, and not to read. The move has its own errors.
+            return True  # The request of the move fails, too, or else tells its result.
         line = _describe_move(volume)
         if line and not shown:
             where = f"{volume['name']} -n {volume['namespace']}"
