@@ -48,6 +48,7 @@ OPTIONS = {
     "volume move": "node-1",
     "volume update": "--max-loss 30s",
     "volume backup-schedule create": "--volume {volume} --schedule @daily --directory /backups",
+    "volume backup-schedule download": "{folder}/backup",
     "volume backup-schedule update": "--schedule @daily",
 }
 """What a command needs besides the name."""
@@ -144,6 +145,8 @@ async def test_a_command_reaches_the_row_of_the_namespace(
     shop = [await Alike(world, namespace).make() for namespace in (*others, "shop")][-1]
     before = {namespace: rows(world, namespace) for namespace in others}
     world.volumes.held["node-1", "shop/db"] = b"data"
+    if command == "volume backup-schedule download":
+        world.volumes.backups["shop/db"] = {"db-20250615T150640Z-1.tar.zst": b"data"}
     monkeypatch.setattr("hivemind.cli.commands.volumes.files.check_archive", lambda reader: reader.read())
     (tmp_path / "data").write_bytes(b"data")
     name = "new" if command in CREATES else shop.job if command.startswith("job") else "db"

@@ -213,7 +213,6 @@ def backups(session: Session, name: str, node: str | None) -> None:
 def download(session: Session, name: str, file: Path, backup: str | None, node: str | None) -> None:
     """Write a stored backup to FILE, compressed and without encryption."""
     from hivemind.cli.commands.volumes.files import write_backup
-    from runtime.volumes.archive import check_archive
     from runtime.volumes.backups.dump_format import check_dump
     from runtime.volumes.backups.names import parse_name
 
@@ -223,7 +222,7 @@ def download(session: Session, name: str, file: Path, backup: str | None, node: 
             raise click.ClickException(f"schedule {name!r} has no backup")
     chosen: str = rows[0]["name"] if backup is None else backup
     parsed = parse_name(chosen)
-    check = check_dump if parsed is not None and parsed.dump else check_archive
+    check = check_dump if parsed is not None and parsed.dump else None
     size = session.run(
         lambda client: write_backup(client.read_stored_backup(name, chosen, node=node), file, None, check)
     )

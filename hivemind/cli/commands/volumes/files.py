@@ -22,11 +22,11 @@ async def write_backup(
     archive: AbstractAsyncContextManager[AsyncIterator[bytes]],
     file: Path,
     passphrase_file: Path | None,
-    check: Callable[[IO[bytes]], object] = check_archive,
+    check: Callable[[IO[bytes]], object] | None = None,
 ) -> int:
     """Replace `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
 
-    `check` reads the backup to its end, and raises ArchiveError.
+    `check` reads the backup to its end, and raises ArchiveError. By default it expects an archive of files.
 
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """
@@ -45,7 +45,7 @@ async def write_backup(
         async with archive as pieces, aclosing(written(pieces)) as passed:
             # HTTP does not always tell: a proxy may end a broken answer like a whole one.
             try:
-                await trio.to_thread.run_sync(check, cast(IO[bytes], ThreadReader(passed)))
+                await trio.to_thread.run_sync(check or check_archive, cast(IO[bytes], ThreadReader(passed)))
             except ArchiveError as error:
                 damage = error
         if damage is not None:
