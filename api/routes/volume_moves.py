@@ -24,7 +24,7 @@ def needs_handover(state: State, volume: Volume, to: str) -> bool:
     group = find_group(state, volume.name)
     if group is not None and (group.mirrors or group.handover is not None):
         return True
-    if not is_in_pool(state, volume.name) or _list_unpooled(state, volume):
+    if volume.snapshot or not is_in_pool(state, volume.name) or _list_unpooled(state, volume):
         return False
     # An archive also reaches a node without a pool, or one in maintenance.
     is_possible = can_have_pool(state, to) and state.nodes[to].schedulable
