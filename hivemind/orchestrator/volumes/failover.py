@@ -52,10 +52,14 @@ def choose_copy(
     if not complete:
         lacks = (f"node {each} {'has none' if each in answers else 'does not answer'}" for each in asked)
         return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
-    choices = sorted(
-        (_make_choice(group, node_id, found, leases, asked_s) for node_id, found in complete.items()),
-        key=lambda choice: (-choice.promotion.data_at_s, choice.promotion.lag_s, choice.promotion.node_id),
-    )
+
+    def rank(choice: Choice) -> tuple[int, float, float, str]:
+        # A former writer that was cut off may have sent later data, but of a history that has been given up.
+        promotion = choice.promotion
+        epoch = min(status.epoch for status in complete[promotion.node_id].values())
+        return -epoch, -promotion.data_at_s, promotion.lag_s, promotion.node_id
+
+    choices = sorted((_make_choice(group, each, found, leases, asked_s) for each, found in complete.items()), key=rank)
     if not failover.ordered:
         newest = choices[0].promotion
         max_loss_s = merge_policies(state, group.volumes).max_loss_s

@@ -1,5 +1,8 @@
 """The leader's plans for volumes with copies, applied to a real state machine."""
 
+import random
+from collections import Counter
+
 import pytest
 from msgspec.structs import replace
 
@@ -10,18 +13,19 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, is_pooled
-from consensus.model.volume_group import LEASE_S, PoolReport, VolumePolicy
+from consensus.model.volume_group import LEASE_S, PoolReport, Promotion, VolumePolicy, mirror_id
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy
-from consensus.queries.volume_groups import find_group, is_in_pool
+from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool
+from consensus.store.indexes import rebuild_indexes
 from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.failover import Choice, choose_copy
 from hivemind.orchestrator.volumes.groups import make_plan
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
 
 
 class Cluster(Feed):
@@ -63,7 +67,7 @@ class Cluster(Feed):
             self.accepted(*replicas.plan(self.state, self.state.apps))
             self.accepted(*placement.plan(self.state, NodeMetrics()))
             for copy in list(self.state.live_copies.values()):
-                if copy.status == "new":
+                if copy.status == "new" and copy.node_id in self.state.nodes:
                     self.accepted(c.ReportCopies(copy.node_id, present=(CopyName(copy.volume, copy.engine_name),)))
             for task in list(self.state.tasks.values()):
                 if task.node_id and self.state.nodes[task.node_id].holds_tasks:
@@ -401,3 +405,97 @@ def test_an_outdated_arrangement_changes_nothing():
     cluster = make_copied()
     assert isinstance(cluster(c.ArrangeGroups("n1", {}, (GroupPlan(("data",), ("n3",)),))), Refusal)
     assert isinstance(cluster(c.ArrangeGroups("n2", {cluster.group.id: cluster.group.epoch}, ())), Refusal)
+
+
+# -- any order of commands
+
+_VOLUMES, _NODES = ("data", "wal", "uploads"), ("n1", "n2", "n3", "n4")
+
+
+def make_user_command(rng, cluster):
+    volume, node_id, state = rng.choice(_VOLUMES), rng.choice(_NODES), cluster.state
+    mounts = [VolumeMount(name, f"/{name}") for name in rng.sample(_VOLUMES, rng.randint(1, 2))]
+    status = state.nodes[node_id].status if node_id in state.nodes else NodeStatus.LOST
+    other = NodeStatus.LOST if status is NodeStatus.READY else NodeStatus.READY
+    copy = find_live_copy(state, volume, node_id)
+    names = () if copy is None else (CopyName(volume, copy.engine_name),)
+    home = state.volumes[volume].node_id if volume in state.volumes else None
+    about = facts(int(node_id[1:]), feature_level=LEVEL)
+    often = [
+        c.DeployApp(spec(rng.choice("ab"), volumes=mounts, mode=rng.choice(["global", *["replicated"] * 9]))),
+        c.SetVolumePolicy(VolumePolicy(volume=volume, copies=rng.choice([1, 2, 2, 3]), pooled=rng.random() < 0.5)),
+        c.SetNodeStatus(node_id=node_id, expected=status, status=other),
+        c.SetNodeStatus(node_id=node_id, expected=status, status=NodeStatus.READY),
+        c.SetMaintenance(node_id, enable=rng.random() < 0.3, drain=True),
+        c.BeginHandover(volume, node_id),
+        c.PromoteCopy(volume),
+    ]
+    seldom = [
+        c.DeleteApp(rng.choice("ab")),
+        c.DeleteVolume(volume, force=True),
+        c.ResetVolume(volume),
+        c.BindVolume(volume, home, node_id, f"e{rng.random()}"),
+        c.RestoreKeptCopy(rng.choice(["", *sorted(state.kept_copies)]), volume),
+        c.ReportCopies(node_id, absent=names),
+        c.ReportCopies(node_id, present=names),
+        c.RemoveNode(node_id, force=True),
+        c.AddNode(node_id, about),
+        c.StartNode(node_id, boot_id="again", facts=about),
+        c.ReportPool(PoolReport(node_id=node_id, problem=rng.choice(["", "", "no btrfs"]))),
+        c.ExtendLease(node_id, 60.0),
+    ]
+    return rng.choice(often if rng.random() < 0.7 else seldom)
+
+
+def make_node_command(rng, cluster, group):
+    since_s, failover = group.handover.since_s if group.handover else 0.0, group.failover.id if group.failover else 0
+    node_id, is_ordered = rng.choice([*group.mirror_ids, "n1"]), bool(group.failover and group.failover.ordered)
+    names = {name: f"hivemind_pool-{name}-{cluster.fsm.index}" for name in group.keys}
+    promotion = Promotion(former=group.writer, node_id=node_id, data_at_s=0.0, lag_s=0.0, most_lost_s=0.0)
+    return rng.choice(
+        [
+            c.ReportMirror(group.id, group.epoch, node_id),
+            c.ReportFence(group.id, group.epoch),
+            c.StopForHandover(group.id, group.epoch, since_s),
+            c.FinishHandover(group.id, group.epoch, since_s, names),
+            c.BeginFailover(group.id, group.epoch),
+            c.CancelFailover(group.id, failover),
+            c.FinishFailover(group.id, failover, is_ordered, names, promotion),
+        ]
+    )
+
+
+def check_records(before, state):
+    assert dict(rebuild_indexes(state).group_by_volume) == dict(state.group_by_volume)
+    for group in state.volume_groups.values():
+        assert {state.volumes[name].node_id for name in group.keys} == {group.writer}
+        assert len({group.writer, *group.mirror_ids}) == 1 + len(group.mirrors)
+        assert not (group.handover and group.failover)
+        places = {mirror_id(key, each) for key in group.keys.values() for each in (group.writer, *group.mirror_ids)}
+        assert places.isdisjoint(state.mirror_discards)
+    for order in state.mirror_discards.values():
+        if order.id not in before.mirror_discards:
+            [group] = (each for each in before.volume_groups.values() if order.key in each.keys.values())
+            assert not has_lost_writer(before, group), "the mirror may have been the only data"
+
+
+@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 1500), marks=pytest.mark.soak)], ids=str)
+def test_records_stay_whole_and_plans_end_after_any_commands(seeds):
+    done = Counter()
+    for seed in seeds:
+        rng, cluster, late = random.Random(seed), make_copied(4), []
+        for _ in range(80):
+            groups = [group for _, group in sorted(cluster.state.volume_groups.items())]
+            if groups and rng.random() < 0.6:
+                late.append(make_node_command(rng, cluster, rng.choice(groups)))
+            else:
+                late.append(make_user_command(rng, cluster))
+            late += make_plan(cluster.state, cluster.wall_s).commands if rng.random() < 0.2 else []
+            while late and rng.random() < 0.8:
+                before, command = cluster.state, late.pop(rng.randrange(len(late)))
+                done[type(command)] += not isinstance(cluster(command), Refusal)
+                check_records(before, cluster.state)
+            if rng.random() < 0.5:
+                cluster.settle()
+                check_records(cluster.state, cluster.state)
+    assert all(done[kind] for kind in (c.FinishHandover, c.FinishFailover, c.ArrangeGroups, c.DeleteVolume))
