@@ -104,10 +104,12 @@ class FenceKeeper(Fences):
         # The groups that a report of this daemon has armed, or may yet arm.
         self._confirmed: set[str] = set()
         self._problems_since_s: dict[str, float] = {}
-        self._plan = FencePlan(fsm.state, node_id, is_current=False)
+        self._plan: FencePlan | None = None
+        # What the last complete survey was about.
+        self._surveyed: object = None
 
     def _make_plan(self) -> FencePlan:
-        if self._plan.state is not self._fsm.state or self._plan.is_current != self._is_current:
+        if self._plan is None or self._plan.state is not self._fsm.state or self._plan.is_current != self._is_current:
             self._plan = FencePlan(self._fsm.state, self._node_id, is_current=self._is_current)
         return self._plan
 
@@ -194,23 +196,27 @@ class FenceKeeper(Fences):
     # -- the state and the containers
 
     async def _keep_following(self) -> None:
-        surveyed: object = None
+        self._surveyed = None
         while True:
-            state, plan = self._fsm.state, self._make_plan()
-            is_needed = bool(plan.groups or self._networks.by_number or (self._searches and plan.copies))
-            if is_needed:
-                summary = plan.fenced, plan.released, self._list_watched(plan)
-                if summary != surveyed or self._searches or self._networks.failures or self._has_news(plan):
-                    surveyed = summary if await self._survey_and_report(plan) else None
-            else:
-                self._containers = ()
-                self._confirmed.clear()
-                self._problems_since_s.clear()
+            groups, copies = self._fsm.state.volume_groups, self._fsm.state.live_copies
+            is_needed = await self._follow(self._make_plan())
+            # A plan would keep a whole state in memory, for as long as no volume changes.
+            self._plan = self._plan if is_needed else None
             with trio.move_on_after(RENEW_S if is_needed else float("inf")):
-                while self._fsm.state.volume_groups is state.volume_groups and (
-                    self._fsm.state.live_copies is state.live_copies
-                ):
+                while self._fsm.state.volume_groups is groups and self._fsm.state.live_copies is copies:
                     await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _follow(self, plan: FencePlan) -> bool:
+        """Survey and report if anything has changed. Return whether this node has or needs fences."""
+        if not (plan.groups or self._networks.by_number or (self._searches and plan.copies)):
+            self._containers, self._surveyed = (), None
+            self._confirmed.clear()
+            self._problems_since_s.clear()
+            return False
+        summary = plan.fenced, plan.released, self._list_watched(plan)
+        if summary != self._surveyed or self._searches or self._networks.failures or self._has_news(plan):
+            self._surveyed = summary if await self._survey_and_report(plan) else None
+        return True
 
     def _list_watched(self, plan: FencePlan) -> set[tuple[str, int | None]]:
         """Return the engine's ids and the pids of the running containers that have or need a fence."""

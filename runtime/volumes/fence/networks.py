@@ -95,11 +95,12 @@ class Networks:
         for container in containers:
             if container.status in ALIVE and labels.TASK in container.labels:
                 replicas.setdefault(labels.replica_of(container.labels[labels.TASK]), []).append(container)
+        by_task = plan.map_tasks()
         known_tasks = {network.task_id for network in self.by_number.values()}
         opened, found, failures = dict(self.by_number), dict[int, Network](), dict[str, Failure]()
         for task_id, members in replicas.items():
             mounted = frozenset[str]().union(*(each.writes | each.reads for each in members))
-            planned = plan.select_for_task(task_id) | starting.get(task_id, frozenset())
+            planned = by_task.get(task_id, frozenset()) | starting.get(task_id, frozenset())
             needed = plan.choose(enforced=frozenset(), mounted=mounted, planned=planned)
             if not (needed or task_id in known_tasks or (searches and _may_have_fence(members, mounted))):
                 continue

@@ -51,12 +51,13 @@ class FencePlan:
         copies = (find_live_copy(self.state, name, self._node_id) for name in volumes)
         return self.fenced.intersection(copy.engine_name for copy in copies if copy is not None)
 
-    def select_for_task(self, task_id: str) -> frozenset[str]:
-        """Return the copies that need a lease among those that any container of a task is to mount."""
-        task = self.state.tasks.get(task_id)
-        if task is None or not self.fenced:
-            return frozenset()
-        return self.select_fenced(mount.name for mount in self.state.resolve_spec(task).all_volumes)
+    def map_tasks(self) -> dict[str, frozenset[str]]:
+        """Return, by task id, the copies that need a lease among those that any container of the task is to mount."""
+        planned: dict[str, frozenset[str]] = {}
+        for name in self.fenced:
+            for task in self.state.list_volume_users(self.copies[name]):
+                planned[task.id] = planned.get(task.id, frozenset()) | {name}
+        return planned
 
     def choose(self, *, enforced: frozenset[str], mounted: frozenset[str], planned: frozenset[str]) -> frozenset[str]:
         """Return the copies that a network needs a lease on.
@@ -78,7 +79,8 @@ class FencePlan:
         """Return why the state rules out that a group is armed; "" if it does not."""
         if outside := [name for name in group.volumes if not is_in_pool(self.state, name)]:
             return f"volume {short(outside[0])!r} is not in the storage pool yet"
-        for task in list_group_tasks(self.state, group):
+        # Later tasks that no fence holds do not start until the leader has turned the fence off.
+        for task in () if group.fence == "armed" else list_group_tasks(self.state, group):
             if not task.ended and (reason := explain_unfenceable(self.state.resolve_spec(task))):
                 return f"{task.id} {reason}"
         return ""

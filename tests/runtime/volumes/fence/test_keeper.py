@@ -14,6 +14,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.task import HOLDER, Health
 from consensus.model.volume_group import LEASE_S, VolumePolicy
 from consensus.replica.state_machine import StateMachine
+from runtime.volumes.fence.plan import FencePlan
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
 from tests.runtime.volumes.fence.machine import NODE, Machine
 from tests.support.jumping_clock import clock_without_threads
@@ -59,6 +60,28 @@ async def test_every_container_of_a_replica_is_fenced_from_its_first_instant(aut
             await trio.sleep(20)
         assert machine.engine.first_instants == [True] * 6
         await check_passes(machine.fence, 2 * LEASE_S)
+
+
+async def test_the_fence_of_a_replica_leaves_other_apps_alone(autojump_clock):
+    machine = make_machine()
+    machine.cluster.create("files", pooled=True)
+    machine.deploy("web", ["files"])
+    async with machine.daemon():
+        await trio.sleep(5)
+        machine.is_cut = True
+        await trio.sleep(2 * LEASE_S)
+        db, web = (machine.engine.by_task(machine.cluster.tasks(app)[0].id) for app in ("db", "web"))
+        assert not machine.kernel.find(db).passes()
+        assert machine.kernel.find(web).passes()
+
+
+def test_a_holder_gives_up_replaced_data_only_when_no_container_mounts_it():
+    plan = FencePlan(make_copied().state, NODE, is_current=True)
+    old, new, nothing = frozenset({"hivemind_pool-old"}), plan.fenced, frozenset()
+    assert len(new) == 1
+    assert plan.choose(enforced=old, mounted=nothing, planned=new) == new
+    assert plan.choose(enforced=old, mounted=old, planned=new) == old | new
+    assert plan.choose(enforced=old, mounted=nothing, planned=nothing) == old
 
 
 async def test_a_running_container_is_fenced_without_a_pause_and_gets_a_holder_at_its_next_start(autojump_clock):
@@ -294,10 +317,12 @@ async def test_a_replica_that_no_fence_holds_starts_only_when_its_group_is_no_lo
         await trio.sleep(30)
         outcome = machine.cluster.accepted(c.DeployApp(replace(spec, cap_add=["NET_ADMIN"])))
         machine.cluster.accepted(c.PlaceTasks([c.Placement(outcome.task_ids[0], NODE)]))
-        while not machine.list_running():  # noqa: ASYNC110
-            await trio.sleep(0.01)
-        assert machine.cluster.group.fence == "wanted"
-        assert machine.cluster.group.unfenced.endswith("may change the rules of its network")
+        await trio.sleep(5)
+        assert not machine.list_running()
+        assert machine.status.message.endswith("may change the rules of its network")
+        machine.plan()
+        await trio.sleep(10)
+        assert (machine.cluster.group.fence, machine.status.serves) == ("off", True)
 
 
 @pytest.mark.parametrize("policy", [{}, {"pooled": True}])
