@@ -6,6 +6,7 @@ import os
 import secrets
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import httpx2
@@ -80,7 +81,7 @@ class VolumeProvider:
         self.node_id = node_id
         self.pool = pool
         self.state = state
-        self.uses = VolumeUses(engine, self._own, mounts)
+        self.uses = VolumeUses(engine, self._own, mounts, partial(_name_live_copy, state, node_id))
 
     def find(self, name: str) -> Volume | None:
         """The cluster's volume of a name."""
@@ -364,6 +365,11 @@ async def made_whole(name: str, found: VolumeState) -> VolumeState:
         except OSError as error:
             raise VolumeBusy(f"volume {name!r}: an interrupted restore cannot be undone: {error}") from error
     return found
+
+
+def _name_live_copy(state: Callable[[], State], node_id: str, volume: str) -> str:
+    copy = find_live_copy(state(), volume, node_id)
+    return "" if copy is None else copy.engine_name
 
 
 def _with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:

@@ -19,9 +19,21 @@ ALIVE = ("running", "paused", "restarting")
 
 
 class VolumeUses:
-    """`own` are the labels of this node's containers. `mounts` returns the names of the volumes that a task mounts."""
+    """The uses of volumes by the containers with the labels `own`.
 
-    def __init__(self, engine: Engine, own: Mapping[str, str], mounts: Callable[[str], Collection[str]]) -> None:
+    Args:
+        mounts: returns the names of the volumes that a task mounts.
+        find_copy: returns the engine's name of a volume's data on this node; "" if it has none.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        own: Mapping[str, str],
+        mounts: Callable[[str], Collection[str]],
+        find_copy: Callable[[str], str],
+    ) -> None:
+        self._find_copy = find_copy
         self._engine = engine
         self._own = own
         self._mounts = mounts
@@ -88,9 +100,13 @@ class VolumeUses:
             containers = await self._engine.list(self._own)
         except EngineError as error:
             raise VolumeUnreachable(f"the container engine does not answer: {error}") from error
-        tasks = [labels.replica_of(state.labels.get(labels.TASK, "")) for state in containers if state.status in ALIVE]
-        users = [task_id for task_id in dict.fromkeys(tasks) if name in self._mounts(task_id)]
+        copy, users = self._find_copy(name), dict[str, None]()
+        for container in (each for each in containers if each.status in ALIVE):
+            task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
+            # The cluster forgets the tasks of a node that counts as lost, while their containers still run.
+            if name in self._mounts(task_id) or copy in container.writes | container.reads:
+                users[task_id] = None
         if users:
-            raise VolumeBusy(f"volume {name!r} is used by {', '.join(users[:5])}: scale its apps to 0 first")
+            raise VolumeBusy(f"volume {name!r} is used by {', '.join([*users][:5])}: scale its apps to 0 first")
         if self._starting[name]:
             raise VolumeBusy(f"a container that uses volume {name!r} is being started")

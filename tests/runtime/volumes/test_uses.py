@@ -19,6 +19,8 @@ from runtime.volumes.uses import VolumeUses
 class Found(Struct):
     status: str
     labels: dict[str, str]
+    writes: frozenset[str] = frozenset()
+    reads: frozenset[str] = frozenset()
 
 
 class PlayedEngine:
@@ -37,7 +39,7 @@ def engine() -> PlayedEngine:
 @pytest.fixture
 def uses(engine: PlayedEngine) -> VolumeUses:
     given: Any = engine
-    return VolumeUses(given, {}, lambda task_id: {"web.1": ["v", "w"]}.get(task_id, []))
+    return VolumeUses(given, {}, lambda task_id: {"web.1": ["v", "w"]}.get(task_id, []), lambda name: f"copy-of-{name}")
 
 
 async def test_no_container_starts_while_its_volume_is_replaced(uses: VolumeUses) -> None:
@@ -72,3 +74,12 @@ async def test_a_volume_is_not_replaced_while_a_container_runs(
                 await uses.refuse_users("v")
         else:
             await uses.refuse_users("v")
+
+
+@pytest.mark.parametrize("access", ["writes", "reads"])
+async def test_a_container_whose_task_is_forgotten_still_uses_its_volume(uses, engine, access):
+    engine.found = [Found("running", {labels.TASK: "gone.1"}, **{access: frozenset({"copy-of-v"})})]
+    with uses.replacing("v"), pytest.raises(VolumeBusy, match=r"used by gone\.1"):
+        await uses.refuse_users("v")
+    with uses.replacing("w"):
+        await uses.refuse_users("w")

@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from types import SimpleNamespace
 
@@ -167,7 +168,7 @@ class Machine:
     async def _run(self, task_status):
         async with trio.open_nursery() as nursery:
             self.member = member = Member(self._network, self, nursery)
-            self._uses = VolumeUses(self, {}, lambda task_id: self._list_mounts(member, task_id))
+            self._uses = VolumeUses(self, {}, partial(self._list_mounts, member), partial(self._find_copy, member))
             self._keeper = FenceKeeper(
                 node_id=self.name,
                 cluster_id="c1",
@@ -230,6 +231,10 @@ class Machine:
     def _list_mounts(self, member, task_id):
         task = member.state.tasks.get(task_id)
         return [] if task is None else [mount.name for mount in member.state.resolve_spec(task).all_volumes]
+
+    def _find_copy(self, member, volume):
+        copy = find_live_copy(member.state, volume, self.name)
+        return "" if copy is None else copy.engine_name
 
     async def _run_agent(self, member):
         await member.caught_up.wait()

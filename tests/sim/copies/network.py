@@ -181,7 +181,8 @@ class Member:
             done.set()
 
         await self._machine.wait_awake()
-        with trio.move_on_after(service.timeout_s):
+        # A connection that is dead breaks before the long timeouts end.
+        with trio.move_on_after(min(service.timeout_s, 10.0)):
             await network.delay()
             if node_id is not None and network.reaches(self.node_id, node_id):
                 other = network.machines[node_id].member

@@ -38,6 +38,8 @@ from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Netwo
 
 VOLUMES = ("data", "wal")
 WRITE_EVERY_S = 0.4
+FOUND_FAULTS = (365, 450)
+"""In these histories, a handover ended while the container of a forgotten task still wrote."""
 FAULTS = ("power", "power", "all power", "kill", "restart", "freeze", "freeze", "cut", "cut", "link", "election")
 ORDERS = ("drain", "move", "promote", "policy", "update")
 
@@ -246,7 +248,7 @@ def simulate(seed, monkeypatch):
 
 
 def test_one_writer_answers_and_losses_are_as_reported(monkeypatch):
-    seen = sum((simulate(seed, monkeypatch) for seed in range(30)), Counter())
+    seen = sum((simulate(seed, monkeypatch) for seed in (*range(25), *FOUND_FAULTS)), Counter())
     assert seen["failover, ordered: False"]
     assert seen["handover"]
 

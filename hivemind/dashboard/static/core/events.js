@@ -5,7 +5,7 @@ import { to } from "./router.js";
 
 /** Events that change what runs; the others are steps of them. */
 export const CHANGES =
-  "app_created,app_deleted,deployment_started,deployment_completed,deployment_failed,deployment_rolled_back,app_scaled,node_joined,node_left,node_health_changed,alert_created,alert_resolved,backup_failed,volume_data_missing,volume_reset,kept_copy_created,kept_copy_restored,kept_copy_deleted,kept_copy_lost,pipeline_run_succeeded,pipeline_run_failed,run_failed,secret_updated,tenant_created,certificate_issued";
+  "app_created,app_deleted,deployment_started,deployment_completed,deployment_failed,deployment_rolled_back,app_scaled,node_joined,node_left,node_health_changed,alert_created,alert_resolved,backup_failed,volume_data_missing,volume_reset,volume_moved,volume_failed_over,kept_copy_created,kept_copy_restored,kept_copy_deleted,kept_copy_lost,pipeline_run_succeeded,pipeline_run_failed,run_failed,secret_updated,tenant_created,certificate_issued";
 
 /** By the beginning of a type: the page, and the field with the name of what it is about. @type {[string, string, string][]} */
 const SUBJECTS = [
