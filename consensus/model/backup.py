@@ -169,7 +169,7 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
     target: Target
     passphrase_sealed: bytes | None = None
     dump: Dump | None = None
-    approval: DumpApproval = field(default_factory=DumpApproval)
+    approval: DumpApproval | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from consensus.model.app import App
-from consensus.model.backup import BackupSpec
+from consensus.model.backup import BackupSpec, DumpApproval
 from consensus.model.host_access import TRUST_LABEL, host_access, is_delegated, is_open_to_roles
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import in_command, short
@@ -55,7 +55,8 @@ def explain_unapproved(state: State, schedule: BackupSpec, task: Task) -> str:
     """
     if task.id not in state.tasks or schedule.volume not in state.volumes:
         return f"container {task.id} is gone"
-    spec, node, approval = state.resolve_spec(task), state.nodes.get(task.node_id or ""), schedule.approval
+    spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
+    approval = schedule.approval or DumpApproval()
     argument = in_command(schedule.name, state.volumes[schedule.volume].namespace)
     advice = f"an admin can allow that with `hivemind volume backup-schedule update {argument} --approve`"
     if not is_delegated(spec) and (added := list_powers(state, spec) - set(approval.powers)):

@@ -53,7 +53,7 @@ class Shop:
             for method, path, body in USES
         ]
 
-    def approval(self) -> DumpApproval:
+    def approval(self) -> DumpApproval | None:
         return self.world.fsm.state.backup_schedules["shop/s"].spec.approval
 
 

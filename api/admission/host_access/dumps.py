@@ -28,17 +28,18 @@ def authorise_schedule(state: State, identity: Identity, spec: BackupSpec) -> No
         authorise_commands(state, identity, spec.volume, spec.dump.app)
 
 
-def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupSpec | None) -> DumpApproval:
+def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupSpec | None) -> DumpApproval | None:
     """Return what the commands of `spec` may reach if `author` writes it, in place of the schedule `before`.
 
     Commands that stay as they are get no more than they had. So an admin who suspends a member's schedule does not
     approve its commands.
     """
     if spec.dump is None:
-        return DumpApproval()
+        return None
     confined = not author.identity.reach(_EXEC).everywhere
     if before is not None and (before.volume, before.dump) == (spec.volume, spec.dump):
-        powers, confined = before.approval.powers, confined or before.approval.confined
+        earlier = before.approval or DumpApproval()
+        powers, confined = earlier.powers, confined or earlier.confined
     else:
         app = map_apps(state, spec.volume).get(spec.dump.app or "")
         powers = [] if app is None else sorted(list_powers(state, app.spec))
