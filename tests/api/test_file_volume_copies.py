@@ -144,6 +144,17 @@ async def place(world):
             await world.do(command)
 
 
+async def test_all_containers_of_a_stateful_set_mount_the_same_claim(admin, world):
+    stateful = yaml.safe_load(SET % "hivemind-2-copies")
+    pod, mounts = stateful["spec"]["template"]["spec"], [{"name": "data", "mountPath": "/data"}]
+    pod["initContainers"] = [{"name": "chown", "image": "db", "volumeMounts": mounts}]
+    pod["containers"].append({"name": "backup", "image": "db", "volumeMounts": mounts})
+    await apply(admin, yaml.safe_dump(stateful))
+    [app] = world.fsm.state.apps.values()
+    names = [mount.name for mount in app.spec.all_volumes if mount.mount_path == "/data"]
+    assert names == ["data-db"] * 3
+
+
 async def test_claims_get_the_copies_of_their_classes(admin, world):
     default = CLASS % ("{storageclass.kubernetes.io/is-default-class: 'true'}", "{copies: '3'}")
     classes = {"two": "hivemind-2-copies", "named": "db", "unnamed": "null", "none": "''", "foreign": "standard"}

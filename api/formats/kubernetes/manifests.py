@@ -299,10 +299,10 @@ class _Manifests:
         fields = self._map_pod(place, workload.template, frozenset(requests))
         for container in (fields, *fields["init_containers"], *fields["sidecars"]):
             for mount in container["volumes"]:
-                if mount.get("per_replica") and (request := requests[mount["name"]]) is not None:
+                if not mount.get("per_replica"):
+                    continue
+                if (request := requests[mount["name"]]) is not None:
                     mount["policy"] = msgspec.to_builtins(request)
-        for mount in fields["volumes"]:
-            if mount.get("per_replica"):
                 # As in Kubernetes, where data-web-0 is the claim `data` of the pod web-0.
                 mount["name"] = f"{mount['name']}-{name}"[:56].rstrip("-")
         is_global, stateful = kind == "DaemonSet", kind == "StatefulSet"
