@@ -358,9 +358,12 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
     routes = [r for r in all_routes() if r.reads and not r.media_type.startswith(("text/", "application/json"))]
     routes += [route for route in all_routes() if route.name == "GET /cluster/token"]
     world.containers.read_files = lambda *_, **__: world.upkeep.backup()  # type: ignore[attr-defined]
+    stored = "v-20260101T030000Z-1.tar.zst"
+    world.volumes.backups[seeded.key(seeded.schedule)] = {stored: b"archive"}
     for route in routes:
         query = "?path=/data" if route.path.endswith("/files") else ""
-        answer = await world.app.test_client().head(f"/api{seeded.path(route)}{query}", headers=admin.headers)
+        path = seeded.path(route).replace("/backups/backup", f"/backups/{stored}")
+        answer = await world.app.test_client().head(f"/api{path}{query}", headers=admin.headers)
         assert answer.status_code == 200, route.name
     await world.app.journal.flush()
     assert {route.name for route in routes} <= {record.action for record in world.fsm.state.audit.values()}
