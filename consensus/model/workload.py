@@ -93,7 +93,7 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
         stop_signal: by default the image's, else ``SIGTERM``.
         stop_grace_period: how long a container may run after the stop signal.
         keep_lost: replicas must not run twice: they wait for a lost node, and stop before their successors start,
-            unless the update strategy says otherwise.
+            unless the update strategy says otherwise. A fenced replica fails over with its volumes all the same.
         hostname: by default the engine's choice.
         extra_hosts: more entries of `/etc/hosts`: name → address, or `host-gateway` for the node's address.
         dns: resolvers instead of the cluster's, which finds services by name.

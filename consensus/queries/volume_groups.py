@@ -19,6 +19,7 @@ from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict, invalid, not_found
 from consensus.queries.volume_copies import find_live_copy, is_away
+from consensus.queries.writers import writes_from_afar
 from consensus.store.state import State
 
 Mounted = tuple[WorkloadSpec, frozenset[str]]
@@ -134,10 +135,18 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
 
 
 def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
-    """Return which app of `tasks` waits for a lost node however long it is away; "" if none does."""
-    apps = (state.apps.get(task.app) for task in tasks if not task.has_completed)
-    name = min((app.name for app in apps if app is not None and app.spec.keep_lost), default="")
-    return name and f"app {short(name)} has keep_lost"
+    """Return which app of `tasks` waits for a lost node however long it is away; "" if none does.
+
+    `keep_lost`, which all StatefulSets have, is no reason: a fenced replica does not count as running. But the fence
+    does not stop the node's own client of a network file system.
+    """
+    names = (
+        task.app
+        for task in tasks
+        if task.app in state.apps and not task.has_completed and writes_from_afar(state, state.apps[task.app], task)
+    )
+    name = min(names, default="")
+    return name and f"app {short(name)} also writes to a volume on a server, which the fence does not stop"
 
 
 def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:

@@ -156,10 +156,10 @@ def waits_for_node(state: State, task: Task) -> bool:
     alone = job is not None and job.spec.concurrency_policy != "allow" and not task.ended
     if app is None and not (task.run and (task.wanted or alone)):
         return False
-    return state.resolve_spec(task).keep_lost or _writes_from_afar(state, app, task)
+    return state.resolve_spec(task).keep_lost or writes_from_afar(state, app, task)
 
 
-def _writes_from_afar(state: State, app: App | None, task: Task) -> bool:
+def writes_from_afar(state: State, app: App | None, task: Task) -> bool:
     """Return whether the task and its successor on another node could both write to a remote volume with a single
     writer.
 

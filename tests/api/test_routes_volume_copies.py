@@ -406,9 +406,11 @@ async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(ad
 
 async def test_an_app_that_waits_for_its_node_rules_out_a_failover(admin: Any, world: Any) -> None:
     await world.copy("data", "wal")
-    await world.deploy("db", replicas=1, volumes=mount("wal"), keep_lost=True)
+    await admin.send("POST", "/volumes/create", {"name": "far", "type": "nfs", "server": "10.9.9.9", "path": "/far"})
+    await world.deploy("db", replicas=1, volumes=[*mount("wal"), *mount("far")])
     shown = (await admin.get("/volumes/data"))["replication"]
-    assert (shown["auto_failover"], shown["manual_because"]) == (False, "app db has keep_lost")
+    assert not shown["auto_failover"]
+    assert "app db also writes to a volume on a server" in shown["manual_because"]
     await world.lose("node-1")
     assert "`hivemind volume promote data" in (await admin.get("/volumes/data"))["message"]
 

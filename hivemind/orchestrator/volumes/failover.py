@@ -10,7 +10,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import Failover, Promotion, VolumeGroup
 from consensus.queries.volume_copies import is_away
-from consensus.queries.volume_groups import list_group_tasks, merge_policies
+from consensus.queries.volume_groups import explain_kept_apps, list_group_tasks, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.volumes.leases import Leases
@@ -111,8 +111,8 @@ def _explain_wait(state: State, group: VolumeGroup, wall_s: float) -> str:
         app = state.apps.get(task.app)
         if node is None or app is None or task.node_id != node.id or task.has_completed:
             continue
-        if app.spec.keep_lost:
-            return f"app {short(app.name)} has keep_lost"
+        if reason := explain_kept_apps(state, [task]):
+            return reason
         if wall_s - node.status_since_s < app.spec.reschedule_after_s:
             return f"app {short(app.name)} waits for its reschedule_after"
     return ""

@@ -364,11 +364,28 @@ def test_an_order_that_cannot_be_followed_lapses():
     assert not cluster.group.failover.ordered
 
 
-@pytest.mark.parametrize("setting", [{"keep_lost": True}, {"reschedule_after": "10m"}], ids=str)
-def test_an_app_that_waits_for_its_node_holds_the_failover(setting):
-    cluster = make_copied(app=setting)
+def test_an_app_with_reschedule_after_holds_the_failover_for_that_time():
+    cluster = make_copied(app={"reschedule_after": "10m"})
     cluster.lose_writer()
-    assert next(iter(setting)) in cluster.choose(n2=12)
+    assert "reschedule_after" in cluster.choose(n2=12)
+    cluster.later_s = 600
+    assert isinstance(cluster.choose(n2=12), Choice)
+
+
+def test_a_fenced_replica_with_keep_lost_fails_over_as_those_of_stateful_sets_must():
+    cluster = make_copied(app={"keep_lost": True})
+    cluster.lose_writer()
+    cluster.finish(cluster.choose(n2=12))
+    cluster.settle()
+    assert [task.node_id for task in cluster.tasks("db")] == ["n2"]
+
+
+def test_an_app_that_also_writes_to_nfs_holds_the_failover():
+    cluster = make_copied()
+    cluster.accepted(c.CreateVolume(Volume(name="far", type="nfs", server="nas", path="/far", created_at_s=1.0)))
+    cluster.deploy("worker", ["data", "far"])
+    cluster.lose_writer()
+    assert "app worker also writes to a volume on a server" in cluster.choose(n2=12)
 
 
 def test_a_writer_that_returns_in_time_keeps_its_volume():
