@@ -64,7 +64,6 @@ class VolumeData:
         self._cleaner = cleaner
         self._node_id = provider.node_id
         self._changing: set[str] = set()
-        self._syncing: set[str] = set()
 
     async def usage(self, name: str) -> VolumeContents:
         directory = self._directory(name, await self._find(name))
@@ -148,9 +147,9 @@ class VolumeData:
         """
         uses = self._provider.uses
         with trio.move_on_after(_PATIENCE_S):
-            while name in self._syncing or uses.is_replacing(name):  # noqa: ASYNC110 (rare, and short)
+            while uses.is_changing(name):  # noqa: ASYNC110 (rare, and short)
                 await trio.sleep(_POLL_S)
-        if name in self._syncing or uses.is_replacing(name):
+        if uses.is_changing(name):
             raise VolumeBusy(f"volume {name!r} is being restored, or a deploy is copying files to it")
         with uses.replacing(name):
             yield
@@ -168,23 +167,17 @@ class VolumeData:
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
-        if name in self._syncing:
-            raise VolumeBusy(f"another deploy is copying files to volume {name!r}")
         if name not in self._changing and self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being moved: try again")
-        self._syncing.add(name)
-        try:
-            with self._reading(name), _disk_errors(name):
-                directory, volume = self._directory(name, await self._find(name)), self._provider.find(name)
-                if not dry_run:
-                    self._provider.uses.note_write(name)
-                read = cast(IO[bytes], ThreadReader(pieces))
-                created_at_s = 0.0 if volume is None else volume.created_at_s
-                return await trio.to_thread.run_sync(
-                    partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s)
-                )
-        finally:
-            self._syncing.discard(name)
+        with self._provider.uses.syncing(name), self._reading(name), _disk_errors(name):
+            directory, volume = self._directory(name, await self._find(name)), self._provider.find(name)
+            if not dry_run:
+                self._provider.uses.note_write(name)
+            read = cast(IO[bytes], ThreadReader(pieces))
+            created_at_s = 0.0 if volume is None else volume.created_at_s
+            return await trio.to_thread.run_sync(
+                partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s)
+            )
 
     async def copy(self, source: str, name: str) -> ArrivedData:
         """Give `name` a copy of the contents of `source`, which is also on this node.

@@ -38,6 +38,7 @@ class VolumeUses:
         self._own = own
         self._mounts = mounts
         self._replaced: set[str] = set()
+        self._syncing: set[str] = set()
         self._starting: Counter[str] = Counter()
         self._sent: dict[str, str] = {}
         self._superseded: dict[str, str] = {}
@@ -71,6 +72,21 @@ class VolumeUses:
     def is_replacing(self, name: str) -> bool:
         """Whether something is within `replacing` for the volume."""
         return name in self._replaced
+
+    @contextmanager
+    def syncing(self, name: str) -> Iterator[None]:
+        """Enter this context to copy the edits of a client's folder to a volume. Raises VolumeBusy."""
+        if name in self._syncing:
+            raise VolumeBusy(f"another deploy is copying files to volume {name!r}")
+        self._syncing.add(name)
+        try:
+            yield
+        finally:
+            self._syncing.discard(name)
+
+    def is_changing(self, name: str) -> bool:
+        """Whether something is within `replacing` or `syncing` for the volume, so that a move must wait."""
+        return name in self._replaced or name in self._syncing
 
     def note_sent(self, name: str, engine_name: str) -> None:
         """Note that a move has read the whole copy `engine_name` of a volume. Must be called within `replacing`."""

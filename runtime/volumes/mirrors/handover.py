@@ -20,8 +20,10 @@ from runtime.backoff import Backoff
 from runtime.peers.nodes import Nodes
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.images import PULL_IMAGES
+from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Delivery, Link
 from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
+from runtime.volumes.mirrors.stamps import read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.volumes.uses import VolumeUses
@@ -52,6 +54,7 @@ class HandoverSteps:
         group: VolumeGroup,
         handover: Handover,
         link: Link,
+        rounds: Rounds,
         engine_names: Mapping[str, str],
         *,
         fsm: StateMachine,
@@ -64,6 +67,7 @@ class HandoverSteps:
         self._group = group
         self._handover = handover
         self._link = link
+        self._rounds = rounds
         self._engine_names = engine_names
         self._fsm = fsm
         self._proposer = proposer
@@ -165,10 +169,10 @@ class HandoverSteps:
 
     @contextmanager
     def _lock_volumes(self) -> Iterator[None]:
-        """Keep containers and restores from the volumes. Raises VolumeBusy."""
+        """Keep containers, restores and syncs from the volumes. Raises VolumeBusy."""
         volumes = self._group.volumes
-        if busy := [name for name in volumes if self._uses.is_replacing(name)]:
-            raise VolumeBusy(f"volume {busy[0]!r} is being restored")
+        if busy := [name for name in volumes if self._uses.is_changing(name)]:
+            raise VolumeBusy(f"volume {busy[0]!r} is being restored, or a deploy is copying files to it")
         with ExitStack() as stack:
             for name in volumes:
                 stack.enter_context(self._uses.replacing(name))
@@ -187,8 +191,10 @@ class HandoverSteps:
             self._uses.note_sent(name, self._engine_names[name])
         # A snapshot may leave out a page that was written again while the kernel was writing it back.
         await self._store.sync(trio.current_time())
+        since = read_stamp()
         last = await self._deliver(STOPPING_PATIENCE_S)
-        if (await self._deliver(STOPPING_PATIENCE_S)).round != last.round:
+        is_still = (await self._deliver(STOPPING_PATIENCE_S)).round == last.round
+        if not (is_still and await self._rounds.record_own(last.round, group.keys, group.epoch, since)):
             return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"
         request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=dict.fromkeys(group.keys, last.round))
         engine_names = await self._nodes.call(self._handover.to, PREPARE, request)

@@ -16,7 +16,8 @@ from msgspec import Struct
 
 from runtime.volumes.mirrors.freezer import freeze
 from runtime.volumes.mirrors.instants import Snapshot, Source, is_unchanged, try_instant
-from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mirrors.stamps import Stamp
+from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 
 log = structlog.get_logger()
 
@@ -125,6 +126,38 @@ class Rounds:
                 self._newest = await self._take(not_before_s)
             self._pins[node_id] |= self._newest.names
             return self._newest
+
+    async def record_own(self, round_id: str, keys: Mapping[str, str], epoch: int, since: Stamp) -> bool:
+        """Record the newest round as if this node had received it. Returns False if that is not `round_id`.
+
+        After a handover, the former writer removes its live data, and may be off before it gets a round. These
+        snapshots are then all that is left if the new writer is lost.
+
+        Args:
+            keys: by volume.
+            since: a moment before the round was taken.
+        """
+        async with self._lock:
+            if (newest := self._newest) is None or newest.id != round_id:
+                return False
+            rounds = {
+                key: HeldRound(
+                    volume=volume,
+                    epoch=epoch,
+                    id=round_id,
+                    snapshot=newest.snapshots[key].path.name,
+                    since=since,
+                    data_at_s=newest.data_at_s,
+                )
+                for volume, key in keys.items()
+            }
+            await self._store.record(rounds, self._held)
+            return True
+
+    async def drop_own(self) -> None:
+        """Undo `record_own`, because this node remains the writer."""
+        async with self._lock:
+            await self._store.drop_rounds(self._sources)
 
     async def give_way(self, node_id: str) -> None:
         """If the pool is nearly full, delete the snapshots that wait for a mirror which is away.

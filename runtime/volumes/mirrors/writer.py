@@ -107,7 +107,9 @@ class GroupWriter:
             wanted[link, "reports"] = unit, partial(self._report, link)
         if (handover := group.handover) is not None and handover.to in self.links:
             link = self.links[handover.to]
-            wanted[link, handover.since_s] = unit, partial(self._hand_over, handover, link)
+            wanted[link, handover.since_s] = unit, partial(self._hand_over, handover, link, rounds)
+        else:
+            wanted["no handover"] = unit, rounds.drop_own
         return wanted
 
     async def _report(self, link: Link) -> None:
@@ -121,12 +123,13 @@ class GroupWriter:
                 except ConsensusError as error:
                     log.info("copies_not_reported", reason=str(error))
 
-    async def _hand_over(self, handover: Handover, link: Link) -> None:
+    async def _hand_over(self, handover: Handover, link: Link, rounds: Rounds) -> None:
         deps = self._deps
         await HandoverSteps(
             self.group,
             handover,
             link,
+            rounds,
             self._engine_names,
             fsm=deps.fsm,
             proposer=deps.proposer,

@@ -292,6 +292,34 @@ async def test_only_the_writer_of_the_epoch_is_heard(tmp_path, btrfs_pool):
         assert await read_reported(b) == before
 
 
+async def test_a_handover_does_not_leave_the_files_of_a_deploy_behind(tmp_path, btrfs_pool, monkeypatch):
+    monkeypatch.setattr(handover, "STOPPING_PATIENCE_S", 0.0)
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, _ = await site.add("ab")
+        await site.create(a)
+        with a.host.provider.uses.syncing("data"):
+            site.world.feed.accepted(c.BeginHandover("data", "b"))
+            await until(lambda: site.end_tasks() or site.group.setback)
+        assert "a deploy is copying files" in site.group.setback.problem
+
+
+async def test_a_writer_that_keeps_its_volume_reports_no_copy(tmp_path, btrfs_pool, monkeypatch):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        await site.create(a)
+
+        async def hang(*arguments, **options):
+            await trio.sleep_forever()
+
+        monkeypatch.setattr(b.host.provider, "create_from", hang)
+        site.world.feed.accepted(c.BeginHandover("data", "b"))
+        store, key = a.mirrors._store, site.group.keys["data"]
+        await until(lambda: site.end_tasks() or store.get_round(key))
+        site.world.feed.accepted(c.CancelHandover("data", site.group.handover.since_s, "cancelled"))
+        await until(lambda: store.get_round(key) is None)
+        assert await a.report() == {}
+
+
 @pytest.mark.parametrize("obstacle", ["image", "stranger"])
 async def test_a_handover_that_would_not_be_whole_is_given_up(tmp_path, btrfs_pool, monkeypatch, obstacle):
     monkeypatch.setattr(handover, "COPYING_PATIENCE_S" if obstacle == "image" else "STOPPING_PATIENCE_S", 0.0)

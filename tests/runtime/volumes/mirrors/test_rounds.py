@@ -151,6 +151,27 @@ async def test_a_handover_takes_all_writes_along_there_and_back(tmp_path, btrfs_
             site.world.place_waiting(new.node_id)
 
 
+async def test_the_former_writer_has_a_copy_although_it_was_off_since_the_handover(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        (data / "rows").write_text("all of them")
+        site.arrange(a, b)
+
+        async def never_arrive(piece):
+            await trio.sleep_forever()
+
+        a.before_data = never_arrive
+        site.world.feed.accepted(c.BeginHandover("data", "b"))
+        await until(lambda: site.end_tasks() or site.group.writer == "b")
+        while data.exists():
+            await a.host.clean()
+        await a.stop()
+        await a.start()
+        await site.fail_over(b, a)
+        assert (await a.host.mount("data") / "rows").read_text() == "all of them"
+
+
 async def test_a_subvolume_in_a_volume_stops_the_rounds_and_is_named(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool, period_s=0.2) as site:
         a, b = await site.add("ab")
