@@ -34,6 +34,7 @@ LEADERLESS_S = 10.0
 _REST_OF_STOP_S = 60.0
 """The unit's `TimeoutStopSec`, which the handovers must not use up."""
 _PROPOSE_S = 5.0
+_REMOVAL_S = 5.0
 _LOOK_S = 0.5
 
 
@@ -70,6 +71,13 @@ class Shutdown:
         async with trio.open_nursery() as nursery:
             for volume in volumes:
                 nursery.start_soon(self._move, volume)
+        # The next daemon could not tell that the moved data is unchanged, and would report it as a kept copy.
+        with trio.move_on_after(_REMOVAL_S):
+            while self._has_moved_data():
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    def _has_moved_data(self) -> bool:
+        return any(each.moved and each.node_id == self._node_id for each in self._fsm.state.discarded_copies.values())
 
     def _list_written(self) -> list[VolumeGroup]:
         return [group for _, group in sorted(self._fsm.state.volume_groups.items()) if group.writer == self._node_id]

@@ -8,6 +8,7 @@ import trio
 
 from consensus import commands as c
 from consensus.model.node import NodeStatus
+from consensus.model.volume_copy import CopyName
 from consensus.replica.proposer import Committed
 from hivemind.lifecycle import shutdown
 from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, Leaving
@@ -125,6 +126,9 @@ async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_copy(autojum
         cluster.accepted(c.CancelHandover("data", first.since_s, "its disk is full"))
         assert not await is_over(done)
         cluster.hand_over()
+        assert not await is_over(done), "after the reboot, the old data would be a kept copy"
+        [old] = cluster.state.discarded_copies.values()
+        cluster.accepted(c.ReportCopies("n1", absent=(CopyName("data", old.engine_name),)))
         assert await is_over(done)
     assert cluster.group.writer == "n3"
 
