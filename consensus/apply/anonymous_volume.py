@@ -29,6 +29,7 @@ from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.namespaces import map_homes
 from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.volume_groups import find_group
 from consensus.queries.writers import is_of_app
 from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
 from consensus.store.names import make_key
@@ -58,7 +59,9 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
         else:
             found.append(mount)
     volumes = [draft.state.volumes[mount.volume] for mount in found]
-    if any(volume.is_bound and volume.node_id not in (None, task.node_id) for volume in volumes):
+    # A move that has stopped the other users of a volume would wait for this one's end.
+    is_moving = any((group := find_group(draft.state, each.name)) and group.is_stopping for each in volumes)
+    if is_moving or any(volume.is_bound and volume.node_id not in (None, task.node_id) for volume in volumes):
         _put_slot(draft, task, _with_used(slot, found))
         retire(draft, task)
         return Done()
@@ -138,7 +141,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
         # So that `stack rm --volumes` deletes it.
         labels[STACK_LABEL] = spec.labels[STACK_LABEL]
     volume = Volume(name=name, namespace=namespace, labels=labels, created_at_s=draft.time_s, node_id=task.node_id)
-    created = create_volume(draft, CreateVolume(volume))
+    created = create_volume(draft, CreateVolume(volume), per_node=bool(task.bound_to))
     assert isinstance(created, Done), created
     return AnonymousMount(container, path, name)
 

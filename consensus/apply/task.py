@@ -19,7 +19,8 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
-from consensus.queries.volume_groups import find_stopping_volume
+from consensus.queries.volume_groups import may_mount_on
+from consensus.queries.volume_moves import find_resuming_node
 from consensus.queries.writers import waits_for_node
 
 
@@ -48,14 +49,19 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             draft.put_task(replace(task, placement_message=placement.message, waits_for=placement.waits_for))
             continue
         node = draft.state.nodes.get(placement.node_id)
-        if node is not None and (node.schedulable or (task.bound_to == node.id and node.may_have_bound)):
-            if find_stopping_volume(draft.state, task) or not _hold_devices(draft, node, task):
+        if node is not None and _takes(draft, node, task):
+            if not may_mount_on(draft.state, task, node.id) or not _hold_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)
             draft.put_task(task)
             bind_first(draft, task)
     return Done()
+
+
+def _takes(draft: Draft, node: Node, task: Task) -> bool:
+    is_bound = task.bound_to == node.id and node.may_have_bound
+    return node.schedulable or is_bound or find_resuming_node(draft.state, task) == node.id
 
 
 def _hold_devices(draft: Draft, node: Node, task: Task) -> bool:

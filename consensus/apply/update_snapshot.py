@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from consensus.apply import volume_copy
+from consensus.apply import volume_copy, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import RecordUpdateSnapshot
 from consensus.model.app import App
@@ -134,6 +134,7 @@ def _delete_unused(draft: Draft, names: Iterable[str]) -> None:
     for name in names:
         if not is_in_use(draft.state, name):
             snapshot = draft.state.volumes[name]
+            volume_group.leave_group(draft, name, deleted=True)
             for copy in list_live_copies(draft.state, name):
                 if copy.status == "present" and is_member(draft.state, copy.node_id):
                     volume_copy.discard(draft, snapshot, copy)

@@ -34,7 +34,8 @@ def volume_taken(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
     return conflict(f"volumes: {reason}") if reason else None
 
 
-def create(draft: Draft, command: CreateVolume) -> AnyOutcome:
+def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> AnyOutcome:
+    """Create a volume. `per_node`: see `volume_group.set_default_policy`."""
     volume = command.volume
     if volume.name in draft.state.volumes:
         return conflict(f"volume {volume.name!r} already exists")
@@ -49,7 +50,7 @@ def create(draft: Draft, command: CreateVolume) -> AnyOutcome:
         if command.engine_name:
             volume_copy.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
         elif volume.cloned_from is None:
-            volume_group.set_default_policy(draft, volume.name)
+            volume_group.set_default_policy(draft, volume.name, per_node=per_node)
             volume_copy.allow_new(draft, volume.name, volume.node_id)
     return Done()
 
@@ -86,7 +87,7 @@ def bind_first(draft: Draft, task: Task) -> None:
 
 def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
     """Bind a local volume without a node to the node of `task`, which may then create it."""
-    volume_group.set_default_policy(draft, volume.name)
+    volume_group.set_default_policy(draft, volume.name, per_node=bool(task.bound_to))
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
         volume_copy.allow_new(draft, volume.name, task.node_id)

@@ -78,9 +78,14 @@ def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
     return Done()
 
 
-def set_default_policy(draft: Draft, volume: str) -> None:
-    """Give a volume that is about to get its first data the cluster's defaults, unless it has a policy."""
+def set_default_policy(draft: Draft, volume: str, *, per_node: bool = False) -> None:
+    """Give a volume that is about to get its first data the cluster's defaults, unless it has a policy.
+
+    `per_node`: the data is for a replica of a global app, which no other node takes over, so it gets no copies.
+    """
     policy = make_default_policy(draft.state, volume)
+    if per_node:
+        policy = replace(policy, copies=1)
     if volume not in draft.state.volume_policies and policy != VolumePolicy(volume=volume):
         draft.put(policy)
 

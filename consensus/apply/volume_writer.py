@@ -31,6 +31,7 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not
 from consensus.queries.volume_copies import find_live_copy, is_away, is_member
 from consensus.queries.volume_groups import (
     can_have_pool,
+    explain_spread,
     find_companions,
     find_group,
     find_promotable,
@@ -64,6 +65,8 @@ def begin_handover(draft: Draft, command: BeginHandover) -> AnyOutcome:
             return invalid(f"node: expected a node that is ready and not drained, got {to!r}")
         if outside := [short(each) for each in group.volumes if not is_in_pool(state, each)]:
             return conflict(f"volume {outside[0]!r} is not in the storage pool, so it cannot move while it is in use")
+        if spread := explain_spread(state, group.volumes, [to]):
+            return conflict(spread)
     if not can_have_pool(state, to):
         problem = state.storage_pools[to].problem if to in state.storage_pools else "it has not reported one"
         return conflict(f"node {to} cannot have a storage pool: {problem}")
@@ -128,6 +131,8 @@ def _require_handover(
         return conflict("the move was cancelled meanwhile")
     if has_lost_writer(draft.state, group) or is_away(draft.state, group.handover.to):
         return conflict("a node of the move is away")
+    if spread := explain_spread(draft.state, group.volumes, [group.handover.to]):
+        return conflict(spread)
     return group, group.handover
 
 
@@ -236,8 +241,14 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict(f"node {group.writer!r} is not fenced")
     if to not in group.mirror_ids or is_away(draft.state, to):
         return conflict(f"node {to!r} is away, or has no copy")
+    if not failover.ordered and (spread := explain_spread(draft.state, group.volumes, [to])):
+        return conflict(spread)
     if refusal := _check_copies(draft, group.volumes, command.engine_names):
         return refusal
+    for each in list_placed_users(draft.state, group):
+        if each.node_id == to:
+            # It has that node's own data of a global app, which becomes a kept copy.
+            task.retire(draft, each)
     for name in group.volumes:
         source = find_live_copy(draft.state, name, group.writer)
         volume_copy.retire(draft, draft.state.volumes[name], group.writer, "failed_over")

@@ -43,6 +43,12 @@ def find_stopping_volume(state: State, task: Task) -> str:
     return next((group.volumes[0] for group in list_task_groups(state, task) if group.is_stopping), "")
 
 
+def may_mount_on(state: State, task: Task, node_id: str) -> bool:
+    """Return whether the task's groups let it start on the node. On others than their writer it would start empty."""
+    groups = list_task_groups(state, task)
+    return not any(group.is_stopping or not (task.bound_to or group.writer == node_id) for group in groups)
+
+
 def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks that mount a volume of the group, by id."""
     tasks = {task.id: task for name in group.volumes for task in state.list_volume_users(name)}
@@ -131,6 +137,15 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
     for _, container in spec.containers:
         if container.privileged or not {"ALL", "NET_ADMIN"}.isdisjoint(map(capability, container.cap_add)):
             return "may change the rules of its network"
+    return ""
+
+
+def explain_spread(state: State, volumes: Iterable[str], node_ids: Collection[str]) -> str:
+    """Return which of `volumes` has other data on one of the nodes, which a move would replace; "" if none has."""
+    for name in sorted(volumes):
+        home = state.volumes[name].node_id
+        if any(node_id != home and find_live_copy(state, name, node_id) for node_id in node_ids):
+            return f"each node of a global app has other data in volume {short(name)}"
     return ""
 
 

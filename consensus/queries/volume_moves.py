@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from consensus.model.namespace import in_command, short
+from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volume_copies import is_away
@@ -48,6 +49,20 @@ def find_carrying_group(state: State, task: Task) -> VolumeGroup | None:
         return None
     groups = (group for group in list_task_groups(state, task) if group.writer == node.id)
     return next((group for group in groups if follows_drain(state, group)), None)
+
+
+def find_resuming_node(state: State, task: Task) -> str:
+    """Return the node in maintenance that takes the replica, because its volumes have not left that node; "" if none.
+
+    Otherwise a move that stops the apps and then fails would leave them stopped. A rollout waits for the move, since it
+    would replace its own replicas on a draining node again and again.
+    """
+    groups = list_task_groups(state, task)
+    app, node = state.apps.get(task.app), state.nodes.get(groups[0].writer) if len(groups) == 1 else None
+    if app is None or app.rollout or task.run or task.bound_to or node is None or not node.maintenance:
+        return ""
+    is_awaited = follows_drain(state, groups[0]) if node.draining else groups[0].setback is not None
+    return node.id if is_awaited and node.status is NodeStatus.READY and node.obstacle is None else ""
 
 
 def list_holds(state: State, node_id: str) -> list[Hold]:

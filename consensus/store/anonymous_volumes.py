@@ -25,6 +25,7 @@ from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.model.volume_group import VolumeGroup
 
 
 class Tables(Protocol):
@@ -53,6 +54,12 @@ class Tables(Protocol):
 
     @property
     def task_ids_by_node(self) -> Mapping[str, Iterable[str]]: ...
+
+    @property
+    def volume_groups(self) -> Mapping[str, VolumeGroup]: ...
+
+    @property
+    def group_by_volume(self) -> Mapping[str, str]: ...
 
 
 def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
@@ -94,9 +101,13 @@ def _list_inherited(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[Ano
 def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
     """Return whether `task` starts with a new volume, because the node with its slot's `volume` is lost or removed.
 
-    A lost node is awaited as long as a replica of the slot waits for it, and always by apps with `keep_lost`.
+    A lost node is awaited as long as a replica of the slot waits for it, and always by apps with `keep_lost`. A volume
+    with a copy on another node is awaited until that copy takes over.
     """
     if volume.node_id is None:
+        return False
+    group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
+    if group is not None and group.mirrors and not task.bound_to:
         return False
     node = state.nodes.get(volume.node_id)
     if node is None or node.status is NodeStatus.LEFT or task.bound_to not in ("", node.id):

@@ -28,6 +28,7 @@ from hivemind.orchestrator.scheduler.filters import (
     HasHostPorts,
     HasMemory,
     HasVolumes,
+    NotDraining,
     NotInMaintenance,
     explain,
     lasting_filters,
@@ -218,7 +219,8 @@ class _Batch:
     def _filters(self, task: PendingTask, group: _DemandGroup) -> list[Filter]:
         if task.node_id is not None:
             # A bound task replaces one on the same node, which has its volumes and ports, also during maintenance.
-            filters = [rule for rule in group.filters if not isinstance(rule, NotInMaintenance | HasHostPorts)]
+            waived = (NotInMaintenance, NotDraining if task.resumes else HasHostPorts)
+            filters = [rule for rule in group.filters if not isinstance(rule, waived)]
             return [*filters, *group.resource_filters]
         pinned = self._pins(task.demand.volumes)
         return [*group.filters, *([HasVolumes(pinned)] if pinned else []), *group.resource_filters]

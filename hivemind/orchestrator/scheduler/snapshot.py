@@ -16,6 +16,7 @@ from consensus.queries.confinement import is_confined
 from consensus.queries.devices import map_device_holders
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.queries.replica_volumes import find_foreign_volume, list_coming_in_pool
+from consensus.queries.volume_moves import find_resuming_node
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
 from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
@@ -32,6 +33,7 @@ class PendingTask(Struct, frozen=True):
         node_id: the only node that the task may run on; None for any.
         room_on: the node where less important tasks are stopping to make room for this one. What they free is
             reserved for this task, and not available to later ones.
+        resumes: whether the task may run on `node_id` although that drains, because its volumes are still there.
     """
 
     task_id: str
@@ -40,6 +42,7 @@ class PendingTask(Struct, frozen=True):
     revision: int | None = None
     node_id: str | None = None
     room_on: str | None = None
+    resumes: bool = False
 
     @property
     def spread_key(self) -> str:
@@ -126,7 +129,9 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
                     pool=find_pool_need(state, demand.volumes, list_coming_in_pool(state, spec, slot)),
                 )
         revision = task.revision if task.app in state.changing_apps else None
-        pending.append((task, PendingTask(task.id, task.app, demand, revision, task.bound_to or None)))
+        writer = find_resuming_node(state, task)
+        node_id = task.bound_to or writer or None
+        pending.append((task, PendingTask(task.id, task.app, demand, revision, node_id, resumes=bool(writer))))
     return pending
 
 

@@ -10,7 +10,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import Failover, Promotion, VolumeGroup
 from consensus.queries.volume_copies import is_away
-from consensus.queries.volume_groups import explain_kept_apps, list_group_tasks, merge_policies
+from consensus.queries.volume_groups import explain_kept_apps, explain_spread, list_group_tasks, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.volumes.leases import Leases
@@ -50,7 +50,7 @@ def choose_copy(
         if node_id in answers and all(key in answers[node_id] for key in group.keys.values())
     }
     if not complete:
-        lacks = (f"node {each} {'has none' if each in answers else 'does not answer'}" for each in asked)
+        lacks = (_explain_incomplete(group, each, answers.get(each)) for each in asked)
         return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
 
     def rank(choice: Choice) -> tuple[int, float, float, str]:
@@ -70,6 +70,14 @@ def choose_copy(
     # Data counts for more than a place to run: the apps can follow by a handover.
     equals = (choice for choice in choices if choice.rounds == choices[0].rounds)
     return next((choice for choice in equals if can_run(choice.promotion.node_id)), choices[0])
+
+
+def _explain_incomplete(group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus] | None) -> str:
+    if not found:
+        return f"node {node_id} {'does not answer' if found is None else 'has none'}"
+    name = next(name for name in group.volumes if group.keys[name] not in found)
+    command = f"`hivemind volume reset {in_command(name, group.namespace)}`"
+    return f"node {node_id} lacks volume {short(name)}; after {command}, which starts it empty, the others can go on"
 
 
 def _make_choice(
@@ -104,6 +112,8 @@ def _explain_wait(state: State, group: VolumeGroup, wall_s: float) -> str:
         return "the node is up, and its data may turn up again"
     if group.fence != "armed":
         return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"
+    if spread := explain_spread(state, group.volumes, group.mirror_ids):
+        return spread
     if mass_loss.pauses_rescheduling(state):
         return "many nodes were lost at once"
     node = state.nodes.get(group.writer)

@@ -16,7 +16,7 @@ from consensus.commands.volume_group import GroupPlan
 from consensus.model.namespace import in_command, short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.setting import section_of
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, Mirror, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.volume_copies import is_away, is_member
@@ -176,7 +176,7 @@ class _Planner:
             self._check_shortage(policy, mirrors, former)
         if not mirrors and handover is None and (obstacle or not to_adopt) and not self._has_news(former):
             return None
-        return GroupPlan(volumes, tuple(sorted(mirrors)), self._explain_unfenced(policy, volumes, mirrors))
+        return GroupPlan(volumes, tuple(sorted(mirrors)), self._explain_unfenced(policy, volumes, mirrors, hosts))
 
     def _has_news(self, former: Sequence[VolumeGroup]) -> bool:
         """Return whether a client that waits for a move may still want to read why it was given up."""
@@ -198,7 +198,8 @@ class _Planner:
     def _choose_mirrors(self, writer: str, wanted: int, former: Sequence[VolumeGroup], hosts: Hosts) -> list[str]:
         nodes = self._state.nodes
         present = sorted({node_id for group in former for node_id in group.mirror_ids if node_id in nodes})
-        current = {mirror.node_id for group in former for mirror in group.mirrors if mirror.current}
+        # Of groups that are joined, a node is current only if it has them all.
+        current = {each for each in present if all(Mirror(each, current=True) in group.mirrors for group in former)}
         chosen: list[str] = []
 
         def rank(node: Node) -> tuple[object, ...]:
@@ -248,7 +249,9 @@ class _Planner:
 
     # -- fences
 
-    def _explain_unfenced(self, policy: VolumePolicy, volumes: Sequence[str], mirrors: Sequence[str]) -> str:
+    def _explain_unfenced(
+        self, policy: VolumePolicy, volumes: Sequence[str], mirrors: Sequence[str], hosts: Hosts
+    ) -> str:
         state = self._state
         if policy.copies == 1 or not mirrors:
             return "it has no copy on another node"
@@ -257,6 +260,8 @@ class _Planner:
         members = sum(node.status not in (NodeStatus.JOINING, NodeStatus.LEFT) for node in state.nodes.values())
         if members < LEAST_NODES_TO_FENCE:
             return f"the cluster has fewer than {LEAST_NODES_TO_FENCE} nodes"
+        if tie := hosts.explain_tied():
+            return tie
         specs = self._layout.list_specs(volumes)
         return min((f"{short(spec.name)} {why}" for spec in specs if (why := explain_unfenceable(spec))), default="")
 

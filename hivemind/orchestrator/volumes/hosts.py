@@ -15,7 +15,7 @@ from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.confinement import is_confined
 from consensus.queries.isolation_needs import needs_isolation
-from consensus.queries.volume_groups import can_have_pool
+from consensus.queries.volume_groups import can_have_pool, explain_spread
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache, millis
 from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
@@ -59,8 +59,27 @@ class Hosts:
         candidate = self._make_candidate(node)
         return all(rule.check(candidate) for rules in self._filters for rule in rules if isinstance(rule, _FOR_DATA))
 
+    def explain_tied(self) -> str:
+        """Say why no other node can take the writer's place, however much room it has; "" if one can."""
+        state = self._state
+        if name := next((spec.name for spec in self._specs if spec.is_global), ""):
+            return f"{short(name)} is a global app, so each node has data of its own"
+        directories = [self._find_directory(spec) for spec in self._specs if spec.name in state.apps]
+        return explain_spread(state, self._volumes, state.nodes) or min(directories, default="")
+
+    def _find_directory(self, spec: AppSpec) -> str:
+        """Say which directory of the writer the app needs; "" if none."""
+        writer = self._state.volumes[min(self._volumes)].node_id
+        for mount in spec.all_volumes:
+            volume = self._state.volumes.get(mount.name)
+            if volume is not None and volume.type == "hostpath" and volume.node_id == writer:
+                return f"volume {short(volume.name)} is a directory of node {writer}"
+        return ""
+
     def explain_unfit(self, node: Node) -> str:
         """Say why the group's apps could not start on the node now; "" if they could."""
+        if tie := self.explain_tied():
+            return tie
         if not node.belongs_to(self._tenant):
             return f"node {node.id} is not for the tenant of the volume"
         candidate = self._make_candidate(node)
