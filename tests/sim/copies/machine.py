@@ -335,6 +335,7 @@ class Machine:
                     group,
                     group.handover,
                     link,
+                    SimpleNamespace(record_own=link.is_newest),
                     engine_names,
                     fsm=member,
                     proposer=member,
@@ -385,6 +386,10 @@ class Link:
         self._machine, self._member, self._group, self._engine_names = machine, member, group, engine_names
         self._changed, self._hurry = Signal(), trio.Event()
         self.wait_changed = self._changed.wait
+
+    async def is_newest(self, round_id, *_):
+        """In place of `Rounds.record_own`. A former writer has no copy here until it receives one."""
+        return self.delivered.round == round_id
 
     async def deliver(self):
         wanted_s = trio.current_time()
