@@ -5,7 +5,7 @@ from __future__ import annotations
 from api.admission.host_access.dumps import authorise_commands, authorise_schedule
 from api.dispatch.call import Call
 from api.http.errors import Conflict
-from consensus.model.backup import BackupSpec
+from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.queries.dumps import map_apps
@@ -30,6 +30,14 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
     if not candidates:
         kind = " of its present kind" if stored else ""
         raise Conflict(f"schedule {short(spec.name)!r} has no backup{kind} that node {node_id} can read")
+    schedule = call.state.backup_schedules.get(spec.name)
+    last = None if schedule is None or not isinstance(spec.target, DirectoryTarget) else schedule.last_good
+    if last is not None and last.node_id != node_id and all(each.name != last.stored for each in stored):
+        # The volume has moved, and this node's directory has only the backups of an earlier stay.
+        raise Conflict(
+            f"name the backup to restore: the newest, {last.stored}, is in the directory of node {last.node_id}."
+            f" The newest one that node {node_id} can read is {candidates[0].name}"
+        )
     if len(candidates) > 1:
         newest, earlier = (f"{each.name} ({each.size_bytes} bytes)" for each in candidates)
         raise Conflict(

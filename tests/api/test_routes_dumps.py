@@ -9,6 +9,7 @@ import pytest
 from consensus import commands
 from consensus.log.features import LEVEL
 from consensus.model.backup import DumpApproval
+from tests.consensus.making import facts
 
 S3 = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "secret"}
 BODY = {"name": "shop/s", "volume": "v", "schedule": "@daily", "target": S3, "dump": {"preset": "postgres"}}
@@ -128,3 +129,22 @@ async def test_a_dump_is_restored_in_the_app_of_the_chosen_volume(shop: Shop) ->
     await shop.do("PUT", "/backup-schedules/s", {**BODY, "name": "s", "dump": None})
     status, error = await shop.admin.send("POST", "/volumes/v/restore", {"schedule": "s", "backup": DUMP})
     assert (status, "is a dump" in error["message"]) == (409, True)
+
+
+async def test_an_older_backup_is_no_default_while_the_newest_is_on_another_node(shop: Shop) -> None:
+    await shop.prepare(["*:*"])
+    await shop.do("PUT", "/backup-schedules/s", {**BODY, "name": "s", "target": {"type": "directory", "path": "/b"}})
+    newest = "v-20260202T030000Z-2.postgres.dump.zst"
+    await shop.world.propose(commands.AddNode("other", facts(9, feature_level=LEVEL)))
+    await shop.world.propose(commands.StartNode("other", boot_id="b", facts=facts(9, feature_level=LEVEL)))
+    await shop.do("DELETE", "/apps/db")
+    await shop.world.propose(commands.BindVolume("shop/v", "node-1", "other", "there"))
+    await shop.world.propose(commands.TriggerBackup("shop/s"))
+    await shop.world.propose(commands.EndBackup(name="shop/s", number=1, stored=newest))
+    await shop.world.propose(commands.BindVolume("shop/v", "other", "node-1", "back"))
+    await shop.do("POST", "/deploy", APP)
+    status, error = await shop.admin.send("POST", "/volumes/v/restore", {"schedule": "s"})
+    assert (status, f"{newest}, is in the directory of node other" in error["message"]) == (409, True), error
+    await shop.do("POST", "/volumes/v/restore", {"schedule": "s", "backup": DUMP})
+    shop.world.volumes.backups["shop/s"] = {newest: b"rows"}
+    await shop.do("POST", "/volumes/v/restore", {"schedule": "s"})
