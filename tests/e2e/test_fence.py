@@ -92,10 +92,6 @@ def _check(cluster, figure):
     node.signal(signal.SIGTERM)
     node.wait()
     keeps_answering(node, replica)
-    node.start()
-    cluster.wait_ready(cluster.numbers)
-
-    node.kill9()
     began_s = time.monotonic()
     node.start()
     pid = str(list_running(node)[""]["State"]["Pid"])

@@ -162,7 +162,8 @@ class FenceKeeper(Fences):
         self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_closed(now_s)}
         for task_id in sorted(self._closed - before):
             log.warning("replica_fenced", task=task_id, reason="the leader has not renewed the lease on its volumes")
-        for task_id in sorted(before - self._closed):
+        # An old writer's fence ends with its containers, which must not read as if it had opened.
+        for task_id in sorted((before - self._closed) & {each.task_id for each in self._networks.by_number.values()}):
             log.info("replica_no_longer_fenced", task=task_id)
         for task_id in before | self._closed:
             if self._replicas is not None:
