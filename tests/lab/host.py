@@ -22,6 +22,7 @@ from tests.lab.commands import (
     wait_for,
 )
 from tests.lab.engines import INSTALLED, EngineRelease
+from tests.lab.loop_devices import find_loop_devices, is_attached, unplug
 from tests.lab.process import HostProcess
 from tests.lab.switch import Switch
 from tests.support.engine_api import EngineApi
@@ -113,6 +114,20 @@ class Host:
         self._cgroups.remove(self.name)
         if (self.folder / "run").is_mount():
             run(["umount", "-l", self.folder / "run"])
+
+    def cut_power(self, disks_below: Path) -> None:
+        """Like `kill_host`, but the loop devices that are mounted below `disks_below` lose what was not written."""
+        init = self.init_pid()
+        devices = [] if init is None else find_loop_devices(init, disks_below)
+        if devices:
+            # No program may live to see the errors of its disk.
+            self._cgroups.freeze(self.name, True)
+            files = [unplug(device) for device in devices]
+            for pid in self.all_pids():
+                send_signal(pid, signal.SIGKILL)
+        self.kill_host()
+        if devices:
+            wait_for(lambda: not any(map(is_attached, files)), _STOP_TIMEOUT_S, f"the release of {self.name}'s disks")
 
     def init_pid(self) -> int | None:
         """The pid on this machine of the host's init process; None while the host is off."""
