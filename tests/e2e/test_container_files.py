@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from runtime import labels
+from scripts.drill.postgres import Connection, Refused
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
-from tests.support.postgres import DATA, POSTGRES_IMAGE, Connection, Refused, find_postgres, postgres_archive
+from tests.support.postgres import DATA, POSTGRES_IMAGE, find_postgres, postgres_archive
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import io
 import re
-import socket
-import struct
 import subprocess
 import tarfile
 import threading
@@ -17,6 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from scripts.drill.postgres import Connection, Refused
 from tests.support.images import find_busybox, image_archive, image_config
 
 POSTGRES_IMAGE = "postgres:local"
@@ -82,59 +81,6 @@ def _libraries(files: list[Path]) -> Iterator[Path]:
     """The shared libraries of `files` and the dynamic linker, at the paths where the linker finds them."""
     output = subprocess.run(["ldd", *files], capture_output=True, text=True, check=True).stdout
     yield from map(Path, re.findall(r"(?:=> |^\s+)(/\S+) \(0x", output, re.MULTILINE))
-
-
-class Refused(Exception):
-    """The server answered with an error."""
-
-
-class Connection:
-    """A session with simple queries in version 3 of PostgreSQL's protocol (PostgreSQL 15 documentation, chapter 55).
-
-    Raises OSError if the connection fails, and Refused.
-    """
-
-    def __init__(self, address: str, port: int, *, timeout_s: float = 5.0) -> None:
-        self._socket = socket.create_connection((address, port), timeout=timeout_s)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._file = self._socket.makefile("rb")
-        try:
-            parameters = b"user\0postgres\0database\0postgres\0\0"
-            self._socket.sendall(struct.pack("!ii", len(parameters) + 8, 196608) + parameters)
-            self._rows()
-        except BaseException:
-            self.close()
-            raise
-
-    def query(self, text: str) -> list[str]:
-        """Run a query to its end, and return the first column of each row."""
-        body = text.encode() + b"\0"
-        self._socket.sendall(b"Q" + struct.pack("!i", len(body) + 4) + body)
-        return self._rows()
-
-    def _rows(self) -> list[str]:
-        rows, problem = [], None
-        while True:
-            head = self._file.read(5)
-            if len(head) < 5:
-                raise ConnectionResetError("the server closed the connection")
-            body = self._file.read(struct.unpack("!i", head[1:])[0] - 4)
-            match head[:1]:
-                case b"D":
-                    size = struct.unpack("!i", body[2:6])[0]
-                    rows.append(body[6 : 6 + size].decode())
-                case b"E":
-                    problem = body.replace(b"\0", b" ").decode()
-                    if b"FATAL" in body:
-                        raise Refused(problem)
-                case b"Z":
-                    if problem is not None:
-                        raise Refused(problem)
-                    return rows
-
-    def close(self) -> None:
-        self._file.close()
-        self._socket.close()
 
 
 class Inserts:

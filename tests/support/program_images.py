@@ -45,7 +45,7 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
   umask 077
   echo "$POSTGRES_PASSWORD" > /tmp/.password
   initdb -D "$PGDATA" -U "${POSTGRES_USER:-postgres}" --pwfile=/tmp/.password \\
-    --auth=scram-sha-256 --locale=C -E UTF8 --no-sync
+    --auth=scram-sha-256 --locale=C -E UTF8 --no-sync $POSTGRES_INITDB_ARGS
   rm /tmp/.password
   echo "host all all all scram-sha-256" >> "$PGDATA/pg_hba.conf"
 fi
@@ -156,7 +156,7 @@ def postgres_archive(name: str = POSTGRES_IMAGE, *, clients: Iterable[str] = ())
     server = find_postgres()
     assert server is not None, "PostgreSQL is not installed"
     share = Path("/usr/share/postgresql") / server.name
-    own = re.compile(r"(plpgsql|dict_snowball|libpqwalreceiver|.*_and_)")
+    own = re.compile(r"(amcheck|plpgsql|dict_snowball|libpqwalreceiver|.*_and_)")
     modules = [path for path in (server / "lib").glob("*.so") if own.match(path.name)]
     layer = program_layer(
         [
