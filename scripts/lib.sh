@@ -111,6 +111,7 @@ ensure_servers() {
   local missing=()
   command -v nginx >/dev/null || missing+=(nginx)
   command -v redis-server >/dev/null || missing+=(redis-server)
+  [ -x /usr/bin/sqlite3 ] || missing+=(sqlite3)
   compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || missing+=(postgresql)
   [ -x /usr/sbin/mariadbd ] || missing+=(mariadb-server)
   [ "${#missing[@]}" -eq 0 ] || { [ ! -d /run/systemd/system ] && can_apt_install && apt_install "${missing[@]}"; }
