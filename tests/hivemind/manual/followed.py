@@ -58,6 +58,7 @@ ELSEWHERE = {
     "lost-data": "tests/integration/test_lost_data.py",
     "tls": "tests/integration/test_tls.py",
     "volume-snapshots": "tests/integration/test_volume_snapshots.py",
+    "volume-copies": "tests/e2e/test_volume_copies.py",
 }
 """In the tests of their subjects, which have what they need."""
 MACHINES = ("install", "recovery")
@@ -93,6 +94,7 @@ NOT_TYPED = {
     "hivemind node add": "tests/e2e/test_cloud_machines.py does so with a machine of its own",
     "hivemind node rm node-3 --force --rotate-keys": "tests/sim/cluster/test_lock_out.py has a cluster of its own",
     "./scripts/install": "tests/e2e/test_install_from_clone.py does so on a machine of its own",
+    "python3 -m scripts.drill": "tests/e2e/test_volume_copies.py runs it, and cuts the power",
     "uv tool install": "as ./scripts/install",
 }
 """Commands that begin so are typed on no page, for these reasons."""
