@@ -412,7 +412,7 @@ class DockerEngine:
                 finally:
                     if kill_at_end and not command_stream.has_exited:
                         with anyio.CancelScope(shield=True):
-                            await kill_marked(container, exec_, mark, children_first=True)
+                            await kill_marked(container, exec_, mark)
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:

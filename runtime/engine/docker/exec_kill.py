@@ -1,7 +1,7 @@
 """Kills a command in a container, which Docker's API can start but not kill.
 
 A second command finds the processes of the first by an environment variable that they inherit, and kills them. This
-works even if the engine is on another machine. The container needs `/bin/sh`, `cat` and `tr`.
+works even if the engine is on another machine. The container needs `/bin/sh`, `cat`, `tr` and `sleep`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,50 @@ MARK = "HIVEMIND_EXEC"
 """The environment variable that marks the processes of a command."""
 KILL_TIMEOUT_S = 10.0
 _RETRY_S = 0.1
-_KILL = """
+_KILL_CHILDREN = """
+for round in 1 2 3 4; do
+  found= parents= catchers= deaf= leaves= hard= soft=
+  for place in /proc/[0-9]*; do
+    case $(cat $place/environ 2>/dev/null | tr '\\000' '\\n') in *$0*) ;; *) continue;; esac
+    pid=${place#/proc/}
+    found="$found $pid"
+    while read -r key value; do
+      case $key$value in
+        PPid:*) parents="$parents $value ";;
+        SigCgt:*[2367abef]) catchers="$catchers $pid ";;
+        SigIgn:*[2367abef] | SigBlk:*[2367abef]) deaf="$deaf $pid ";;
+      esac
+    done <$place/status
+  done
+  [ -n "$found" ] || exit 0
+  for pid in $found; do
+    case $parents in
+      *" $pid "*) case $catchers in *" $pid "*) [ $round -le 2 ] || soft="$soft $pid";; esac;;
+      *) leaves="$leaves $pid"
+         case $round:$catchers$deaf in [12]:* | *" $pid "*) hard="$hard $pid";; *) soft="$soft $pid";; esac;;
+    esac
+  done
+  kill -STOP $leaves
+  [ -z "$soft" ] || kill -INT $soft
+  [ -z "$hard" ] || kill -9 $hard
+  kill -CONT $leaves
+  for tenth in 0 1 2 3 4 5 6 7 8 9; do
+    alive=
+    for pid in $found; do [ -e /proc/$pid ] && alive=yes; done
+    [ $alive ] || break
+    sleep 0.1 || { sleep 1; break; }
+  done
+done 2>/dev/null
+"""
+"""Kills processes without children, so that their parents reap them and get a second to end.
+
+Orphans go to the container's first process. If that is PostgreSQL, it takes a killed one for a crash of its own, and
+ends all sessions. The processes stop first, so that none takes the end of another for the end of its input.
+
+A shell in a loop starts a new child at once. So from the third round on, parents that catch SIGINT (the bit of value 2
+in the masks) get it, and the children that it kills do too: as after Ctrl-C, a shell reaps its child, and then ends.
+"""
+_KILL_REST = """
 again=yes
 while [ $again ]; do
   again=
@@ -29,39 +72,20 @@ while [ $again ]; do
   done
 done 2>/dev/null
 """
-_KILL_CHILDREN = """
-for round in 1 2 3 4; do
-  found= parents= leaves=
-  for place in /proc/[0-9]*; do
-    case $(cat $place/environ 2>/dev/null | tr '\\000' '\\n') in *$0*) ;; *) continue;; esac
-    found="$found ${place#/proc/}"
-    while read -r key value; do [ "$key" = PPid: ] && parents="$parents $value "; done <$place/status
-  done
-  for pid in $found; do case $parents in *" $pid "*) ;; *) leaves="$leaves $pid";; esac; done
-  [ -n "$leaves" ] || break
-  kill -STOP $leaves
-  kill -9 $leaves
-  sleep 1
-done 2>/dev/null
-"""
-"""Kills processes without children, so that their parents reap them and end.
-
-Orphans go to the container's first process. If that is PostgreSQL, it takes a killed one for a crash of its own, and
-ends all sessions. The processes stop first, so that none takes the end of another for the end of its input.
-"""
+SCRIPT = _KILL_CHILDREN + _KILL_REST
+"""Kills the processes whose environment has `$0`."""
 
 
-async def kill_marked(container: DockerContainer, command: Exec, mark: str, *, children_first: bool = False) -> None:
+async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> None:
     """Kill all processes of `command` in `container`, whose variable MARK is `mark`. A failure is logged, not raised.
 
     A busy engine may still be starting the command, so this is repeated until the command has ended.
-    With `children_first`, shells get some seconds to end by themselves after the programs that they wait for.
     """
-    problem, script = "", (_KILL_CHILDREN if children_first else "") + _KILL
+    problem = ""
     try:
         with anyio.fail_after(KILL_TIMEOUT_S):
             while True:
-                problem = await _kill(container, script, mark)
+                problem = await _kill(container, mark)
                 if problem or not await is_running(command):
                     break
                 await anyio.sleep(_RETRY_S)
@@ -71,9 +95,9 @@ async def kill_marked(container: DockerContainer, command: Exec, mark: str, *, c
         log.warning("exec_not_ended", container=container.id, reason=problem)
 
 
-async def _kill(container: DockerContainer, script: str, mark: str) -> str:
+async def _kill(container: DockerContainer, mark: str) -> str:
     """Returns why it failed; "" if it did not. Raises DockerError."""
-    killer, output = await container.exec(["/bin/sh", "-c", script, f"{MARK}={mark}"]), ""
+    killer, output = await container.exec(["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]), ""
     async with killer.start() as stream:
         while (message := await stream.read_out()) is not None:
             output += message.data.decode(errors="replace")

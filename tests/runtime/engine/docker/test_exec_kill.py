@@ -1,14 +1,18 @@
-"""The end of a command that took too long, on an engine that is held up."""
+"""The end of a command that took too long: on an engine that is held up, and without orphans."""
 
 from __future__ import annotations
 
+import shutil
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, cast
 
+import pytest
 import trio
 
-from runtime.engine.docker.exec_kill import kill_marked
+from runtime.engine.docker.exec_kill import MARK, SCRIPT, kill_marked
 
 
 class Command:
@@ -48,3 +52,39 @@ async def test_a_command_that_the_engine_starts_after_the_first_look_is_killed_t
     late = Command([{"Running": True, "ExitCode": None}, {"Running": False, "ExitCode": 137}])
     await kill_marked(cast("Any", container), cast("Any", late), "m")
     assert (container.killers, late.states) == (2, [])
+
+
+ALONE = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
+FIRST_PROCESS = """
+import os, subprocess, sys
+script, mark, line, *shell = sys.argv[1:]
+command = subprocess.Popen([*shell, "-c", line], env=os.environ | dict([mark.split("=")]), stdout=subprocess.PIPE)
+command.stdout.readline()
+killer = subprocess.Popen([*shell, "-c", script, mark])
+while True:
+    try:
+        pid, status = os.wait()
+    except ChildProcessError:
+        break
+    if pid != command.pid and status:
+        print("killer" if pid == killer.pid else "orphan", status)
+"""
+"""Prints the unknown children that end badly, which PostgreSQL takes for crashes. It ends with the last process."""
+HANG = "sh -c 'echo; exec sleep 1000'"
+
+
+@pytest.mark.parametrize("shell", ["dash", "bash", "busybox sh"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"{HANG} || exit 1",
+        f"sleep 1000 | (x=$({HANG} >&3); exit 1) 3>&1 || exit 1",
+        pytest.param(f"until {HANG}; do :; done", marks=pytest.mark.soak),
+    ],
+    ids=["check", "pipeline", "loop"],
+)
+def test_the_first_process_gets_no_killed_orphan(shell: str, line: str) -> None:
+    if not shutil.which(shell.split()[0]) or not shutil.which("unshare") or subprocess.run([*ALONE, "true"]).returncode:
+        pytest.skip(f"this needs {shell} and a namespace for processes")
+    first = [sys.executable, "-I", "-S", "-c", FIRST_PROCESS, SCRIPT, f"{MARK}=m", line, *shell.split()]
+    assert subprocess.run([*ALONE, *first], stdout=subprocess.PIPE, text=True, timeout=60, check=True).stdout == ""
