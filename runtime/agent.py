@@ -148,6 +148,7 @@ class Agent:
             engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
         )
         self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
+        self._snapshots = SnapshotTaker(self.volumes, self.volume_cleaner)
         self._operations = Operations(
             engine,
             self._config,
@@ -156,7 +157,7 @@ class Agent:
             volumes=self.volumes,
             scratch=self.scratch,
             anonymous=self._anonymous,
-            snapshots=SnapshotTaker(self.volumes, self.volume_cleaner),
+            snapshots=self._snapshots,
             container=self.container,
             now_s=now_s,
             attach=attach,
@@ -293,6 +294,7 @@ class Agent:
                     nursery.start_soon(keep_running, "secrets and configs", follow)
                 nursery.start_soon(keep_running, "removal of scratch directories", self._clean_scratch)
                 nursery.start_soon(keep_running, "adoption of volumes", self._adopt_volumes)
+                nursery.start_soon(keep_running, "snapshots before hooks", self._take_snapshots)
                 task_status.started()
         finally:
             self._fsm.off_write(self._note_written)
@@ -302,6 +304,7 @@ class Agent:
         while True:
             index = self._fsm.watch.index
             self._reconcile(tasks)
+            self._snapshots.note_state()
             if self._fsm.state.secrets is not secrets:
                 secrets = self._fsm.state.secrets
                 tasks.retry_pulls()
@@ -433,6 +436,10 @@ class Agent:
             with trio.move_on_after(pause_s):
                 while all(map(operator.is_, records_of(self._fsm.state), records)):
                     index = await self._fsm.watch.wait_past(index)
+
+    async def _take_snapshots(self) -> None:
+        await self._caught_up()
+        await self._snapshots.run()
 
     async def _adopt_volumes(self) -> None:
         await self._caught_up()

@@ -123,6 +123,8 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         deployment = replace(deployment, strategy=_in_place(requested))
     if draft.state.feature_level >= ENDING_APPS and isinstance(deployment.strategy, RollingUpdate | Simple):
         deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
+    hooks = deployment.strategy.hooks
+    is_migration = hooks is not None and hooks.pre is not None and not deployment.reason
     if app.standby is not None and not same and _returns_to_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
         deployment = replace(deployment, forgiven=_without_broken(draft, app, app.standby.revision))
@@ -130,8 +132,10 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     else:
         app = end_standby(draft, app)
         revisions = (app.revision,) if same else tuple(draft.put_spec(spec) for spec in specs)
-        if not same:
+        if not same and not is_migration:
             _order_snapshots(draft, app, deployment, specs, revisions)
+    if is_migration:
+        _order_snapshots(draft, app, deployment, specs, revisions, hook=deployment.id)
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
         provide_volumes(draft, spec)
@@ -155,24 +159,24 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     if requested.manual and not deployment.strategy.manual:
         message = "the new replicas need the anonymous volumes of the old ones; promote the deployment to replace these"
         return put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=message)
-    hooks = deployment.strategy.hooks
     if hooks is not None and hooks.pre is not None:
         return put_deployment(draft, begin_hook(draft, app, deployment, "pre"), message="the pre hook runs")
     return start(draft, app, deployment)
 
 
 def _order_snapshots(
-    draft: Draft, app: App, deployment: Deployment, specs: list[AppSpec], revisions: tuple[int, ...]
+    draft: Draft, app: App, deployment: Deployment, specs: list[AppSpec], revisions: tuple[int, ...], *, hook: str = ""
 ) -> None:
     """Make snapshots of the app's volumes due. The leader's deployments, for new secrets and configs, make none."""
-    volumes = update_snapshot.list_covered_volumes(draft.state, app, specs)
+    list_volumes = update_snapshot.list_reached_volumes if hook else update_snapshot.list_covered_volumes
+    volumes = list_volumes(draft.state, app, specs)
     earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
     is_repair = bool(volumes) and (bool(app.failed_rollout) or any(alike(spec, specs[0]) for spec in earlier))
     for volume in volumes:
         if deployment.reason:
             update_snapshot.extend_due(draft, volume, app, revisions)
         else:
-            update_snapshot.make_due(draft, volume, app, revisions, is_repair=is_repair)
+            update_snapshot.make_due(draft, volume, app, revisions, is_repair=is_repair, hook=hook)
 
 
 def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:

@@ -44,8 +44,27 @@ def list_covered_volumes(state: State, app: App, specs: Iterable[AppSpec]) -> li
     ]
 
 
-def make_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...], *, is_repair: bool) -> None:
-    """Have the volume's node take a snapshot before a container of `revisions` writes to it."""
+def list_reached_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> list[Volume]:
+    """Return the volumes that get a snapshot before a `pre` hook: also those of the apps that it may call."""
+    volumes = {volume.name: volume for volume in list_covered_volumes(state, app, specs)}
+    seen, waiting = {app.name}, list(specs)
+    while waiting:
+        for dependency in waiting.pop().depends_on:
+            if dependency.app not in seen and (other := state.apps.get(dependency.app)) is not None:
+                seen.add(other.name)
+                waiting.append(other.spec)
+                covered = list_covered_volumes(state, other, [other.spec])
+                volumes.update((volume.name, volume) for volume in covered if volume.namespace == app.spec.namespace)
+    return [volumes[name] for name in sorted(volumes)]
+
+
+def make_due(
+    draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...], *, is_repair: bool, hook: str = ""
+) -> None:
+    """Have the volume's node take a snapshot before a container of `revisions` writes to it.
+
+    With `hook`, the id of a deployment, the node takes it at once, and the deployment's `pre` hook waits for it.
+    """
     state = draft.state
     known = list_update_snapshots(state, volume.name)
     # An earlier update that never started a container has left the data as it was.
@@ -53,7 +72,8 @@ def make_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...],
     word = f"{short(volume.name)[:_LONGEST_STEM]}-before-{draft.mint()}"
     name = make_key(map_homes(state, "volumes"), volume.namespace, word)
     others = [each for each in known if not each.due_for or (each.app != app.name and each.app in state.apps)]
-    _put(draft, volume.name, [*others, UpdateSnapshot(name=name, app=app.name, due_for=revisions, is_repair=is_repair)])
+    due = UpdateSnapshot(name=name, app=app.name, due_for=revisions, is_repair=is_repair, hook=hook)
+    _put(draft, volume.name, [*others, due])
 
 
 def extend_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
@@ -74,6 +94,9 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
     if due is None:
         return conflict(f"snapshot {short(name)!r} is no longer due")
     others = [each for each in known if each is not due]
+    if command.problem:
+        _put(draft, command.volume, [*others, replace(due, problem=command.problem)])
+        return Done()
     if not command.engine_name:
         _put(draft, command.volume, others)
         return Done()
@@ -95,7 +118,7 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
     )
     draft.put(snapshot)
     volume_copy.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
-    _put(draft, volume.name, [*others, replace(due, due_for=())])
+    _put(draft, volume.name, [*others, replace(due, due_for=(), hook="", problem="")])
     _delete_unused(draft, _list_replaced(draft.state, volume.name, due.app))
     return Done()
 

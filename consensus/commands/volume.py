@@ -91,12 +91,16 @@ class RenewCopy(Command, frozen=True):
 
 
 class RecordUpdateSnapshot(Command, frozen=True):
-    """A node has taken the due snapshot `name` of `volume`. Without `engine_name`, none is needed any more."""
+    """A node has taken the due snapshot `name` of `volume`, or has failed to with `problem`.
+
+    Without `engine_name` and `problem`, none is needed any more.
+    """
 
     volume: str
     name: str
     node_id: str
     engine_name: str = ""
+    problem: str = ""
 
 
 class ReportCopies(Command, frozen=True):

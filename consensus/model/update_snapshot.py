@@ -1,7 +1,8 @@
 """The snapshots that nodes take of volumes in the storage pool before updates of their apps.
 
 An update makes a snapshot due. The volume's node takes it before the first new container that writes to the volume
-starts. It is then a `Volume` like the snapshots that users take, except that newer ones replace it.
+starts, or at once if a `pre` hook waits for it. It is then a `Volume` like the snapshots that users take,
+except that newer ones replace it.
 """
 
 from __future__ import annotations
@@ -17,12 +18,16 @@ class UpdateSnapshot(Struct, frozen=True, kw_only=True, omit_defaults=True):
         due_for: the revisions whose containers must not start before the snapshot; empty once it is taken.
         is_repair: whether the update follows a failed one, or returns to an earlier revision. The data may be damaged
             by then, so the snapshot from before such updates stays.
+        hook: the deployment whose `pre` hook must not start before the snapshot; empty once it is taken.
+        problem: why the node could not take the snapshot for that hook.
     """
 
     name: str
     app: str
     due_for: tuple[int, ...] = ()
     is_repair: bool = False
+    hook: str = ""
+    problem: str = ""
 
 
 class UpdateSnapshots(Struct, frozen=True):

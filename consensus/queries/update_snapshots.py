@@ -7,6 +7,7 @@ from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.volume_copies import is_away
 from consensus.store.state import State
 
 
@@ -24,6 +25,23 @@ def find_due_snapshot(state: State, volume: str, task: Task) -> UpdateSnapshot |
     """Return the snapshot of the volume that must be taken before the task writes to it."""
     due = (each for each in list_update_snapshots(state, volume) if task.revision in each.due_for)
     return next((each for each in due if each.app == task.app), None)
+
+
+def list_hook_snapshots(state: State) -> list[tuple[str, UpdateSnapshot]]:
+    """Return the snapshots that are due before `pre` hooks, each with its volume's name."""
+    return [(name, each) for name, row in state.update_snapshots.items() for each in row.snapshots if each.hook]
+
+
+def list_awaited_snapshots(state: State, task: Task) -> list[tuple[str, UpdateSnapshot]]:
+    """Return the snapshots without which the task of a `pre` hook must not start, each with its volume's name.
+
+    No hook can change the data on a node that is away, so none waits for such a node.
+    """
+    deployment = state.deployments.get(task.app) if task.run else None
+    if deployment is None or deployment.run_of_hook("pre") != task.run:
+        return []
+    due = (pair for pair in list_hook_snapshots(state) if pair[1].hook == deployment.id)
+    return [(name, each) for name, each in due if not is_away(state, str(state.volumes[name].node_id))]
 
 
 def is_in_use(state: State, name: str) -> bool:

@@ -1,7 +1,9 @@
-"""Takes the snapshots that are due before a container of an updated app starts."""
+"""Takes the snapshots that are due before a container of an updated app starts, or its `pre` hook."""
 
 from __future__ import annotations
 
+import math
+import operator
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
@@ -14,15 +16,25 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import short
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.model.volume_copy import is_pooled, unique_name
-from consensus.queries.update_snapshots import find_due_snapshot, get_snapshot_limit
+from consensus.queries.update_snapshots import (
+    find_due_snapshot,
+    get_snapshot_limit,
+    list_awaited_snapshots,
+    list_hook_snapshots,
+)
 from runtime.engine.errors import EngineError
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.directories import copy_contents, replace_contents
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import VolumeBusy, VolumeError
 
 log = structlog.get_logger()
+
+_HOOK_WAIT_S = 5.0
+"""How long a hook waits for its snapshots before its status says so."""
+_RETRY_S = 2.0
 
 
 class SnapshotTaker:
@@ -32,19 +44,77 @@ class SnapshotTaker:
         self._provider = provider
         self._cleaner = cleaner
         self._lock = trio.Lock()
+        self._changed = trio.Event()
+        self._seen: tuple[object, ...] = ()
+
+    def note_state(self) -> None:
+        """Wake those who wait for the snapshots before hooks. Call it after each change of the cluster's state."""
+        state = self._provider.state()
+        tables = state.update_snapshots, state.volumes
+        if (state.update_snapshots or self._seen) and not (self._seen and all(map(operator.is_, tables, self._seen))):
+            self._seen = tables if state.update_snapshots else ()
+            self._changed.set()
+            self._changed = trio.Event()
+
+    async def run(self) -> None:
+        """Take the snapshots for which hooks wait, on whatever node these run. Run until cancelled."""
+        while True:
+            changed = self._changed
+            pause_s = math.inf if await self.take_for_hooks() else _RETRY_S
+            with trio.move_on_after(pause_s):
+                await changed.wait()
+
+    async def take_for_hooks(self) -> bool:
+        """Take this node's snapshots before hooks, or record why they fail. Returns False if one is still due."""
+        provider, is_done = self._provider, True
+        async with self._lock:
+            state = provider.state()
+            for name, due in list_hook_snapshots(state):
+                if state.volumes[name].node_id == provider.node_id and not due.problem:
+                    try:
+                        await self._take_or_report(name, due)
+                    except (VolumeError, EngineError) as error:
+                        log.info("update_snapshot_delayed", volume=name, reason=str(error))
+                        is_done = False
+        return is_done
+
+    async def _take_or_report(self, name: str, due: UpdateSnapshot) -> None:
+        try:
+            await self._take(name, due)
+        except EngineError as error:
+            if error.temporary:
+                raise
+            failure = RecordUpdateSnapshot(name, due.name, self._provider.node_id, problem=str(error))
+            await self._provider.propose(name, failure)
 
     async def take_due(self, task_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Return when a container of the task may write to `mounts`. Call it after its predecessor has ended.
 
         Raises:
-            VolumeBusy: the cluster cannot record a snapshot now.
+            VolumeBusy: the cluster cannot record a snapshot now, or a hook still waits for one.
             EngineError: a snapshot has failed. The update then fails, and the data stays as it was.
         """
+        await self._wait_as_hook(task_id)
         for mount in mounts:
             if not mount.read_only and self._find_due(task_id, mount.name) is not None:
                 async with self._lock:
                     if (due := self._find_due(task_id, mount.name)) is not None:
                         await self._take(mount.name, due)
+
+    async def _wait_as_hook(self, task_id: str) -> None:
+        deadline_s = trio.current_time() + _HOOK_WAIT_S
+        while True:
+            state = self._provider.state()
+            task = state.tasks.get(task_id)
+            if task is None or not (awaited := list_awaited_snapshots(state, task)):
+                return
+            if problem := next((due.problem for _, due in awaited if due.problem), ""):
+                raise EngineError(problem)
+            if trio.current_time() >= deadline_s:
+                volume = state.volumes[awaited[0][0]]
+                raise VolumeBusy(f"waits for the snapshot of volume {short(volume.name)} on node {volume.node_id}")
+            with trio.move_on_at(deadline_s):
+                await self._changed.wait()
 
     def _find_due(self, task_id: str, name: str) -> UpdateSnapshot | None:
         state = self._provider.state()

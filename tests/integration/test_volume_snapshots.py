@@ -1,4 +1,4 @@
-"""A volume is moved into the pool under a writing container, and returns to the snapshot from before a bad update."""
+"""A volume is moved into the pool under a writing container, and volumes return to snapshots from before updates."""
 
 from __future__ import annotations
 
@@ -84,3 +84,33 @@ def test_no_row_is_lost_by_the_move_or_by_a_failed_update(docker_host, tmp_path)
         assert rows == (acks / "rows").read_text()
         assert (rows.count("stopped"), rows.split()[-1]) == (3, "stopped")
         assert not get(cluster, 1, "/kept-copies")["kept_copies"]
+
+
+def test_a_migration_from_another_node_is_undone_after_the_volume_has_moved(cluster, tmp_path):
+    two = cluster(nodes=2, options=OPTIONS)
+    idle = {"replicas": 1, "command": ["sleep", "3600"]}
+    cli(two, 1, "volume", "create", "data", "--pooled")
+    deploy(two, 1, {"name": "db", "image": "db", "volumes": [{"name": "data", "mount_path": "/data"}], **idle})
+    (old,) = two.data_dir.glob("*/pool/root/volumes/*/data")
+    (old / "schema").write_text("1")
+    former = get(two, 1, "/volumes/data")["node_id"]
+    (other,) = (node.name for node in two.nodes if node.name != former)
+
+    # The hook does not mount the volume. Its write stands for a request to the database.
+    hooks = {"pre": {"command": f"printf 2 > {old}/schema"}}
+    web = {"name": "web", "image": "web", "depends_on": [{"app": "db"}], **idle}
+    web |= {"update_strategy": {"type": "rolling-update", "hooks": hooks}, "constraints": [f"node.id=={other}"]}
+    deploy(two, 1, web)
+    cli(two, 1, "app", "update", "web", "-e", "VERSION=2")
+    assert (old / "schema").read_text() == "2"
+    (snapshot,) = get(two, 1, "/volumes/data/snapshots")["snapshots"]
+    assert snapshot["labels"] == {"hivemind.before-update": "web"}
+
+    cli(two, 1, "volume", "move", "data", other)
+    cli(two, 1, "stop", "db")
+    assert [get(two, 1, f"/volumes/{name}")["node_id"] for name in ("data", snapshot["name"])] == [other, former]
+    (new,) = (path for path in two.data_dir.glob("*/pool/root/volumes/*/data") if old.parents[2] not in path.parents)
+    assert (new / "schema").read_text() == "2"
+    cli(two, 1, "volume", "rollback", "data", snapshot["name"])
+    assert (new / "schema").read_text() == "1"
+    assert not get(two, 1, "/kept-copies")["kept_copies"]

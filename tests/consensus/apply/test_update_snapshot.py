@@ -9,14 +9,17 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import LEVEL
+from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
+from consensus.model.hook import Hook, Hooks
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
+from consensus.model.strategy import RollingUpdate
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, unique_name
 from consensus.model.volume_group import PoolReport, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.update_snapshots import get_snapshot_limit, list_update_snapshots
+from consensus.queries.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
 from hivemind.cloud.pools.spare import volumes_on
 from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
 
@@ -98,6 +101,35 @@ def test_a_stopped_app_gets_its_snapshot_at_its_start_also_after_a_new_secret():
     site.update(starts=False)
     site.update(starts=False, reason="secret password has version 2")
     assert site.take() is not None
+
+
+def begin_migration(site, app, change):
+    """Return the task of the `pre` hook of a new deployment."""
+    strategy = RollingUpdate(hooks=Hooks(pre=Hook(command="migrate")))
+    key = site.accepted(c.CreateDeployment(app=app, change=change, strategy=strategy, execute=True)).deployment_id
+    site.accepted(c.AttemptRun(site.state.deployments[key].run_of_hook("pre"), [1]))
+    return next(task for task in site.state.tasks.values() if task.app == key)
+
+
+@pytest.mark.parametrize("change", [Change(image="new"), Change(replicas=1)], ids=["update", "in place"])
+@pytest.mark.parametrize(("app", "awaited"), [("db", ["data"]), ("web", ["data"]), ("stranger", [])])
+def test_a_pre_hook_waits_for_snapshots_of_its_own_volumes_and_of_those_that_it_may_reach(app, awaited, change):
+    site = Site()
+    site.accepted(c.DeployApp(spec("proxy", depends_on=[Dependency(app="db")])), c.DeployApp(spec("stranger")))
+    site.accepted(c.DeployApp(spec("web", depends_on=[Dependency(app="proxy")])))
+    hook = begin_migration(site, app, change)
+    assert [name for name, _ in list_awaited_snapshots(site.state, hook)] == awaited
+    assert not list_awaited_snapshots(site.state, replace(hook, run="of the rollback hook"))
+    revision = site.state.deployments[hook.app].new_revision
+    assert bool(site.take(app, revision)) == bool(awaited)
+    assert (list_awaited_snapshots(site.state, hook), site.take(app, revision)) == ([], None)
+
+
+def test_a_hook_does_not_wait_for_a_node_that_is_down():
+    site = Site()
+    hook = begin_migration(site, "db", Change(image="new"))
+    site.accepted(c.SetNodeStatus(node_id="n1", expected=NodeStatus.READY, status=NodeStatus.LOST))
+    assert not list_awaited_snapshots(site.state, hook)
 
 
 def test_each_replica_s_volume_gets_a_snapshot_whose_name_is_valid():

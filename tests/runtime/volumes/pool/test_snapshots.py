@@ -14,10 +14,12 @@ from consensus.model.volume import Volume
 from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumePolicy
 from runtime.engine.errors import EngineError
+from runtime.volumes import update_snapshots
 from runtime.volumes.archive import read_archive
 from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.results import VolumeBusy
 from runtime.volumes.update_snapshots import SnapshotTaker
+from tests.consensus.apply.test_update_snapshot import begin_migration
 from tests.runtime.volumes.hosts import World
 from tests.support.pools import MIB
 
@@ -170,3 +172,30 @@ async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(h
     host.world.feed.accepted(c.SetSetting("volumes.update_snapshots", 0))
     await taker.take_due(task_id, MOUNTS)
     assert not host.world.state.update_snapshots
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(host, monkeypatch, is_full):
+    async def refuse(*args, like):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    world, other = host.world, host.world.join("b")
+    world.place("data", "a")
+    hook = begin_migration(world.feed, "app-data", Change(image="new"))
+    owner, stranger = SnapshotTaker(host.provider, host.cleaner), SnapshotTaker(other.provider, other.cleaner)
+    monkeypatch.setattr(update_snapshots, "_HOOK_WAIT_S", 0)
+    world.leaderless = True
+    assert (await stranger.take_for_hooks(), await owner.take_for_hooks()) == (True, False)
+    world.leaderless = False
+    with pytest.raises(VolumeBusy, match="waits for the snapshot of volume data on node a"):
+        await stranger.take_due(hook.id, [])
+
+    if is_full:
+        monkeypatch.setattr(host.provider, "create_from", refuse)
+    assert await owner.take_for_hooks()
+    if is_full:
+        with pytest.raises(EngineError, match="No space left"):
+            await stranger.take_due(hook.id, [])
+    else:
+        await stranger.take_due(hook.id, [])
+        assert [await host.rows(name) for name in list_snapshots(host)] == [{"monday"}]
