@@ -258,8 +258,14 @@ def overdraft(draft: Draft) -> Refusal | None:
     A lowered quota, and a namespace that a tenant gets, stop nothing, but refuse further growth.
     """
     before = draft.before
-    copied = (draft.state.volumes.get(key) for table, key in draft.written if table == "volume_policies")
-    namespaces = draft.recounted.union(volume.namespace for volume in copied if volume is not None)
+    names = [key for table, key in draft.written if table == "volume_policies"]
+    if draft.state.storage_pools:
+        schedules = (
+            draft.state.backup_schedules.get(key) for table, key in draft.written if table == "backup_schedules"
+        )
+        names += (schedule.spec.volume for schedule in schedules if schedule is not None)
+    volumes = (draft.state.volumes.get(name) for name in names)
+    namespaces = draft.recounted.union(volume.namespace for volume in volumes if volume is not None)
     for tenant_id in sorted({draft.state.tenant_by_namespace.get(name, "") for name in namespaces}):
         tenant, known = draft.state.tenants.get(tenant_id), before.tenants.get(tenant_id)
         if tenant is None or known is None or known.namespaces != tenant.namespaces:

@@ -134,14 +134,19 @@ def _list_replaced(state: State, volume: str, app: str) -> list[str]:
 def forget_volume(draft: Draft, volume: Volume) -> None:
     """Update the records before a user deletes a volume or a snapshot.
 
-    A volume's automatic snapshots go with it. They stay if its data is out of reach, as that data does.
+    A volume's automatic snapshots go with it. They stay if its data is out of reach, as that data does. Those in use
+    become ordinary snapshots, so that they still count in quotas when their use ends.
     """
     if volume.is_automatic_snapshot:
         _unlist(draft, volume)
     elif volume.name in draft.state.update_snapshots:
         copy = find_live_copy(draft.state, volume.name, volume.node_id)
+        taken = [each.name for each in list_update_snapshots(draft.state, volume.name) if not each.due_for]
+        for snapshot in [draft.state.volumes[name] for name in taken if is_in_use(draft.state, name)]:
+            draft.put(
+                replace(snapshot, labels={key: text for key, text in snapshot.labels.items() if key != BEFORE_UPDATE})
+            )
         if copy is not None and copy.status == "present" and not is_away(draft.state, copy.node_id):
-            taken = [each.name for each in list_update_snapshots(draft.state, volume.name) if not each.due_for]
             _delete_unused(draft, taken)
         _put(draft, volume.name, [])
 

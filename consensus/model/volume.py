@@ -126,7 +126,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_automatic_snapshot(self) -> bool:
-        """Whether a node took this snapshot before an update. It counts in no quota, and keeps no machine."""
+        """Whether a node took this snapshot before an update. Unless it is in use, it counts in no quota."""
         return self.snapshot and BEFORE_UPDATE in self.labels
 
     def is_snapshot_of(self, name: str) -> bool:

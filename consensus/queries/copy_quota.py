@@ -1,7 +1,8 @@
-"""What the copies of volumes on other nodes add to the storage that quotas count. Pure.
+"""What copies on other nodes, and automatic snapshots in use, add to the storage that quotas count. Pure.
 
 The index of `consensus.store.tenancy` counts each volume once. The number of its copies also depends on the volumes
-that are mounted with it and on the cluster's default, so it is computed when it is needed.
+that are mounted with it and on the cluster's default, so it is computed when it is needed. The index leaves out
+automatic snapshots, because the cluster deletes them. It cannot delete those that are in use, so they count.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from consensus.model.tenant import NOTHING, Tenant, Use
+from consensus.model.workload import WorkloadSpec
 from consensus.queries.volume_groups import (
     Mounted,
     find_policy,
@@ -18,7 +20,7 @@ from consensus.queries.volume_groups import (
     select_local,
 )
 from consensus.store.state import State
-from consensus.store.tenancy import use_of_row, use_of_tenant
+from consensus.store.tenancy import compute_volume_use, use_of_row, use_of_tenant
 
 
 def count_tenant_use(state: State, tenant: Tenant) -> Use:
@@ -26,6 +28,8 @@ def count_tenant_use(state: State, tenant: Tenant) -> Use:
     further = NOTHING
     for name, copies in map_copies(state, frozenset(tenant.namespaces)).items():
         further += use_of_row(state, "volumes", name)[1].times(copies - 1)
+    for name in _list_used_snapshots(state, frozenset(tenant.namespaces)):
+        further += compute_volume_use(state.volumes[name])
     return use_of_tenant(state, tenant) + further.with_defaults(tenant.defaults)
 
 
@@ -45,6 +49,25 @@ def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
         if counts.get(name, 1) < copies:
             counts.update(dict.fromkeys(companions.get(name, (name,)), copies))
     return {name: copies for name, copies in counts.items() if state.volumes[name].namespace in namespaces}
+
+
+def _list_used_snapshots(state: State, namespaces: Collection[str]) -> set[str]:
+    """Return the automatic snapshots in `namespaces` that an app, a job or a backup schedule has.
+
+    All revisions that a deployment may end with count at once, since no later step is refused.
+    """
+    if not state.storage_pools:
+        return set()
+    specs: list[WorkloadSpec] = [job.spec for job in state.jobs.values() if job.spec.namespace in namespaces]
+    for app in (app for app in state.apps.values() if app.spec.namespace in namespaces):
+        revisions = [] if app.standby is None else [app.standby.revision]
+        if (deployment := state.find_deployment(app)) is not None:
+            revisions += [deployment.old_revision, *deployment.new_revisions]
+        specs += [app.spec, *(state.specs.get((app.name, revision), app.spec) for revision in revisions)]
+    names = {mount.name for spec in specs for mount in spec.all_volumes}
+    names.update(schedule.spec.volume for schedule in state.backup_schedules.values())
+    volumes = (state.volumes[name] for name in names if name in state.volumes)
+    return {volume.name for volume in volumes if volume.is_automatic_snapshot and volume.namespace in namespaces}
 
 
 def _list_coming(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:

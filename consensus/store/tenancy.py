@@ -81,13 +81,18 @@ def use_of_row(state: State, table: str, key: str) -> tuple[str, Use]:
         case Job() as job:
             return job.spec.namespace, _compute_job_use(state, job)
         case Volume(type="local") as volume if not volume.is_automatic_snapshot:
-            return volume.namespace, Use(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
+            return volume.namespace, compute_volume_use(volume)
         case ClusterImage() as image:
             return image.namespace, Use(storage_bytes=image.versions[0].size_bytes if image.versions else 0)
         case None | Volume():
             return "", NOTHING
         case service:
             return service.namespace, Use(services=1)
+
+
+def compute_volume_use(volume: Volume) -> Use:
+    """Return what one copy of a local volume uses."""
+    return Use(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
 
 
 def _compute_app_use(state: State, app: App) -> Use:

@@ -9,16 +9,21 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import LEVEL
+from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
+from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
+from consensus.model.origin import Origin
 from consensus.model.strategy import RollingUpdate
+from consensus.model.tenant import Quotas, Tenant
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, unique_name
 from consensus.model.volume_group import PoolReport, VolumePolicy
 from consensus.outcomes import Refusal
+from consensus.queries.copy_quota import count_tenant_use
 from consensus.queries.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
 from hivemind.cloud.pools.spare import volumes_on
 from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
@@ -179,6 +184,43 @@ def test_automatic_snapshots_count_in_no_quota_and_keep_no_machine():
     before, holds = site.state.use_by_namespace["default"], volumes_on(site.state, "n1")
     site.update()
     assert (site.state.use_by_namespace["default"], volumes_on(site.state, "n1")) == (before, holds)
+
+
+def use_snapshot(way, name):
+    mounts = [VolumeMount(name, "/old")]
+    return {
+        "app": c.DeployApp(spec(f"reader-{name}", 0, volumes=mounts)),
+        "update": c.CreateDeployment(app="idle", change=Change(spec=spec("idle", volumes=mounts)), execute=True),
+        "job": c.CreateJob(JobSpec(name=f"job-{name}", image="i", volumes=mounts)),
+        "backups": c.CreateBackupSchedule(
+            BackupSpec(name=name, volume=name, schedule="0 3 * * *", target=DirectoryTarget(path="/backups"))
+        ),
+    }[way]
+
+
+@pytest.mark.parametrize("way", ["app", "update", "job", "backups"])
+def test_an_automatic_snapshot_counts_in_the_quota_while_it_is_in_use(way):
+    site = Site()
+    quotas = Quotas(storage_limit="4G")
+    tenant = Tenant(
+        id="t",
+        name="t",
+        owner_id=ADMIN.id,
+        namespaces=["default"],
+        resource_quotas=quotas,
+        created_at_s=1.0,
+        updated_at_s=1.0,
+    )
+    site.accepted(c.CreateTenant(tenant), c.DeployApp(spec("idle")))
+    site.origin = Origin(user_id=ADMIN.id, address="10.0.0.1", action="x")
+    first, second = site.update(), site.update()
+    site.mount(first, replicas=0)
+    assert "quota of tenant 't': storage" in site(use_snapshot(way, second)).message
+    assert site.update(), "a full quota stops no update"
+    site.accepted(c.DeleteVolume("data", force=True))
+    site.accepted(*(c.DeleteApp(name) for name in site.state.apps if name.startswith("reader")))
+    assert site.snapshots == [first]
+    assert count_tenant_use(site.state, site.state.tenants["t"]).storage_bytes == 3 << 30
 
 
 @pytest.mark.parametrize("is_away", [False, True])
