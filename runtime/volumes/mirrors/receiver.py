@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -54,7 +55,8 @@ class Receiver:
                     await self._receive_rounds(peer, follow, wire)
             except (_Refused, OSError, PoolUnavailable, msgspec.ValidationError) as error:
                 blames_stream = isinstance(error, ProgramFailed) and error.blames_stream
-                await wire.send(Reply(stamp=read_stamp(), problem=str(error), blames_stream=blames_stream))
+                problem = str(error).removeprefix(f"[Errno {errno.ENOSPC}] ")
+                await wire.send(Reply(stamp=read_stamp(), problem=problem, blames_stream=blames_stream))
 
     def _check_writer(self, peer: str, follow: Follow) -> None:
         group = self._state().volume_groups.get(follow.group)

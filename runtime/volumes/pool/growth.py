@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from runtime.node.disks import MIN_FREE_BYTES, MIN_FREE_SHARE, RECOVERY_FACTOR, Disk
 
@@ -34,6 +35,10 @@ class Growth(Struct, frozen=True, kw_only=True):
         if self.max_bytes is not None:
             largest = min(largest, self.max_bytes)
         return max(size_bytes, _round_down(largest))
+
+    def is_capped(self, size_bytes: int, disk: Disk) -> bool:
+        """Return whether `max_bytes` ends the growth of a file of `size_bytes` before `disk` does."""
+        return self.find_largest(size_bytes, disk) < replace(self, max_bytes=None).find_largest(size_bytes, disk)
 
     def choose_size(self, size_bytes: int, disk: Disk, *, free_bytes: int, extra_bytes: int = 0) -> int:
         """Return the file's next size, which is never below `size_bytes`.

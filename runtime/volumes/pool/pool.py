@@ -106,7 +106,17 @@ class StoragePool:
         if size_bytes <= self.measure().free:
             await self._grow(size_bytes)
         if disks.measure(self.root).free < size_bytes:
-            raise OSError(errno.ENOSPC, f"the storage pool has {self.measure()}, and cannot grow")
+            raise OSError(errno.ENOSPC, self._explain_lack(size_bytes))
+
+    def _explain_lack(self, size_bytes: int) -> str:
+        is_capped = self.file.exists() and self._growth.is_capped(
+            self.file.stat().st_size, disks.measure(self.directory)
+        )
+        step = "raise that node's `pool_max_size`" if is_capped else f"free or enlarge the disk of {self.directory}"
+        return (
+            f"the storage pool needs {size_bytes >> 20} MiB, has {self.measure()}, and cannot grow:"
+            f" {step}, or delete snapshots or kept copies there"
+        )
 
     def measure(self) -> Disk:
         """Return the space of the open pool, with all that its file can still take from the disk. Raises OSError."""

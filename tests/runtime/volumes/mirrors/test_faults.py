@@ -215,7 +215,8 @@ async def test_a_mirror_grows_its_pool_or_says_that_it_is_full(tmp_path, btrfs_p
         site.world.feed.accepted(c.BeginHandover("data", "c"))
         link = await a.get_link(full)
         assert "on node c" in await until(lambda: link.problem)
-        assert "cannot grow" in link.problem
+        assert "c: the storage pool needs" in link.problem
+        assert "cannot grow: raise that node's `pool_max_size`" in link.problem
         await until(lambda: site.group.setback)
         assert site.group.writer == "a"
         assert await read_reported(full) == before

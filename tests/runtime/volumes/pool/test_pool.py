@@ -7,6 +7,8 @@ import shutil
 import pytest
 import trio
 
+from runtime.node import disks
+from runtime.node.disks import Disk
 from runtime.volumes.pool import btrfs, image, loop
 from runtime.volumes.pool.pool import StoragePool
 from tests.support.pools import MIB, SMALL
@@ -49,3 +51,10 @@ async def test_a_pool_grows_up_to_its_limit_and_trimming_leaves_no_holes(btrfs_p
         await pool.make_room(2000 * MIB)
     assert raised.value.errno == errno.ENOSPC
     assert pool.file.stat().st_size <= SMALL.max_bytes
+
+
+async def test_a_pool_on_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
+    pool, measure = await btrfs_pool(), disks.measure
+    monkeypatch.setattr(disks, "measure", lambda path: Disk(1 << 40, 0) if path == pool.directory else measure(path))
+    with pytest.raises(OSError, match=f"cannot grow: free or enlarge the disk of {pool.directory}, or delete"):
+        await pool.make_room(400 * MIB)
