@@ -99,7 +99,7 @@ def test_a_migration_from_another_node_is_undone_after_the_volume_has_moved(clus
     # The hook does not mount the volume. Its write stands for a request to the database.
     hooks = {"pre": {"command": f"printf 2 > {old}/schema"}}
     web = {"name": "web", "image": "web", "depends_on": [{"app": "db"}], **idle}
-    web |= {"update_strategy": {"type": "rolling-update", "hooks": hooks}, "constraints": [f"node.id=={other}"]}
+    web |= {"update_strategy": {"type": "rolling-update", "hooks": hooks}, "node_affinity": f"node.id={other}"}
     deploy(two, 1, web)
     cli(two, 1, "app", "update", "web", "-e", "VERSION=2")
     assert (old / "schema").read_text() == "2"

@@ -5,14 +5,18 @@ import io
 import os
 from pathlib import Path
 
+import msgspec
 import pytest
+from msgspec.structs import replace
 
+from api.formats.compose.loader.loading import Folder
 from consensus import commands as c
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumePolicy
+from hivemind.cli.commands.stacks.folder_archives import index_folder
 from runtime.engine.errors import EngineError
 from runtime.volumes import update_snapshots
 from runtime.volumes.archive import read_archive
@@ -20,7 +24,8 @@ from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.results import VolumeBusy
 from runtime.volumes.update_snapshots import SnapshotTaker
 from tests.consensus.apply.test_update_snapshot import begin_migration
-from tests.runtime.volumes.hosts import World
+from tests.runtime.volumes.hosts import World, pieces_of
+from tests.runtime.volumes.test_folder_sync import pack, read, write
 from tests.support.pools import MIB
 
 MOUNTS = [VolumeMount("data", "/data")]
@@ -121,6 +126,25 @@ async def test_a_kept_copy_in_the_pool_is_read_and_restored(host, btrfs_pool, tm
     assert os.listdir(unpack(await host.backup("data", kept=kept.engine_name), tmp_path / "read")) == ["monday"]
     world.feed.accepted(c.RestoreKeptCopy(kept.id, "data"))
     assert await host.rows("data") == {"monday"}
+
+
+async def test_a_folder_is_synced_into_a_pooled_volume_and_not_into_its_snapshot(host, tmp_path):
+    async def sync(files):
+        write(tmp_path / "local", files)
+        index = replace(index_folder(Folder(tmp_path / "local")), read_only=True)
+        members = {index.entries[path].content: text.encode() for path, text in read(tmp_path / "local").items()}
+        archive = pack({"index.json": msgspec.json.encode(index), **members})
+        await host.data.sync("data", pieces_of(archive.read()), dry_run=False)
+
+    data = await host.mount("data")
+    write(data, {"monday": None})
+    await sync({"site/index": "1", "old": "1"})
+    snapshot = await copy(host, "first")
+    write(data, {"upload": "of a container"})
+    await sync({"site/index": "2", "old": None})
+    assert read(data) == {"site/index": "2", "upload": "of a container"}
+    assert read(snapshot) == {"site/index": "1", "old": "1"}
+    assert btrfs.is_subvolume(data)
 
 
 def begin_update(host):
