@@ -9,9 +9,16 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.model.volume_group import Failover, Handover, Promotion, Setback, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import Handover, Promotion, Setback, VolumeGroup, VolumePolicy
 from consensus.queries.volume_copies import is_away
-from consensus.queries.volume_groups import explain_kept_apps, find_group, find_zone, has_lost_writer, merge_policies
+from consensus.queries.volume_groups import (
+    explain_kept_apps,
+    find_group,
+    find_zone,
+    foresee_failover_problem,
+    has_lost_writer,
+    merge_policies,
+)
 from consensus.store.state import State
 from runtime.volumes.mirrors.services import MirrorStatus
 from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
@@ -159,7 +166,7 @@ def make_replication(
         manual_because=obstacle,
         move=_make_move(group.handover),
         failed_move=_make_failed_move(group.setback),
-        pending_failover=_make_pending_failover(group.failover),
+        pending_failover=_make_pending_failover(state, group),
         last_failover=_make_last_failover(group.promotion),
     )
 
@@ -257,11 +264,12 @@ def _make_failed_move(setback: Setback | None) -> FailedMoveView | None:
     return FailedMoveView(to=setback.to, reason=setback.reason, problem=setback.problem, at=format_utc(setback.at_s))
 
 
-def _make_pending_failover(failover: Failover | None) -> PendingFailoverView | None:
-    if failover is None:
+def _make_pending_failover(state: State, group: VolumeGroup) -> PendingFailoverView | None:
+    if (failover := group.failover) is None:
         return None
+    problem = foresee_failover_problem(state, group)
     return PendingFailoverView(
-        since=format_utc(failover.since_s), ordered=failover.ordered, to=failover.to or None, problem=failover.problem
+        since=format_utc(failover.since_s), ordered=failover.ordered, to=failover.to or None, problem=problem
     )
 
 

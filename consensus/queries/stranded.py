@@ -10,7 +10,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.volume_copies import is_away, list_standby_nodes, suggest_promotion
-from consensus.queries.volume_groups import explain_kept_apps, find_group, is_in_pool, list_group_tasks
+from consensus.queries.volume_groups import find_group, foresee_failover_problem, is_in_pool
 from consensus.store.state import State
 
 
@@ -64,9 +64,7 @@ def _is_taking_over(state: State, volume: Volume) -> bool:
     group = find_group(state, volume.name)
     if group is None or not list_standby_nodes(state, volume):
         return False
-    if group.failover is not None and (group.failover.ordered or group.failover.problem):
-        return group.failover.ordered
-    return group.fence == "armed" and not explain_kept_apps(state, list_group_tasks(state, group))
+    return (group.failover is not None and group.failover.ordered) or not foresee_failover_problem(state, group)
 
 
 def _suggest_copy(state: State, volume: Volume) -> str:

@@ -164,6 +164,43 @@ def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
     return name and f"app {short(name)} also writes to a volume on a server, which the fence does not stop"
 
 
+def is_mass_loss(state: State) -> bool:
+    """Return whether so many nodes were lost at once that tasks and writers stay on them."""
+    return any(alert.topic[0] is AlertKind.MASS_NODE_LOSS for alert in state.alerts.values())
+
+
+def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> str:
+    """Say why no copy replaces the group's writer at Unix time `wall_s` without an order; "" if a new one may."""
+    if not is_away(state, group.writer):
+        return "the node is up, and its data may turn up again"
+    if group.fence != "armed":
+        return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"
+    if spread := explain_spread(state, group.volumes, group.mirror_ids):
+        return spread
+    if is_mass_loss(state):
+        return "many nodes were lost at once"
+    node = state.nodes.get(group.writer)
+    for task in list_group_tasks(state, group):
+        app = state.apps.get(task.app)
+        if node is None or app is None or task.node_id != node.id or task.has_completed:
+            continue
+        if reason := explain_kept_apps(state, [task]):
+            return reason
+        if wall_s - node.status_since_s < app.spec.reschedule_after_s:
+            return f"app {short(app.name)} waits for its reschedule_after"
+    return ""
+
+
+def foresee_failover_problem(state: State, group: VolumeGroup) -> str:
+    """Say why no copy replaces the group's lost writer, also before the leader has recorded it; "" if one may."""
+    failover, node = group.failover, state.nodes.get(group.writer)
+    if failover is not None and (failover.ordered or failover.problem):
+        return failover.problem
+    # A query has no clock. These are the last times that the state has of the loss.
+    wall_s = max(0.0 if node is None else node.status_since_s, 0.0 if failover is None else failover.since_s)
+    return explain_held_failover(state, group, wall_s)
+
+
 def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:
     """Return the volume's group if a user may order the promotion of its copy on `node_id`, or of any for ""."""
     name = short(volume)

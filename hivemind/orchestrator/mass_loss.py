@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.node import Node, NodeStatus
+from consensus.queries.volume_groups import is_mass_loss
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import raise_alert
 from hivemind.orchestrator.config import OrchestratorConfig
@@ -23,7 +24,7 @@ _LEAST_NODES = 2
 
 def pauses_rescheduling(state: State) -> bool:
     """Whether tasks stay on their lost nodes because of a mass loss."""
-    return _raised(state) is not None
+    return is_mass_loss(state)
 
 
 def _raised(state: State) -> Alert | None:

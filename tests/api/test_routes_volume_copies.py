@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from api.resources.mirror_survey import LIST_TIMEOUT_S
 from consensus import commands
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PoolReport
 from consensus.queries.stranded import describe_stranded
+from hivemind.orchestrator.alerts import raise_alert
 from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
@@ -402,6 +404,24 @@ async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(ad
     assert (await admin.get("/volumes/data"))["replication"]["manual_because"] == "the copy is 90 s behind"
     await world.lose("node-2")
     assert all("start node node-2, which has a copy" in text and "promote" not in text for text in await read_advice())
+
+
+@pytest.mark.parametrize("cause", ["reschedule_after", "many nodes"])
+async def test_no_takeover_is_announced_that_the_leader_will_hold_back(admin: Any, world: Any, cause: str) -> None:
+    await world.copy("data")
+    await world.deploy("db", replicas=1, volumes=mount("data"), reschedule_after=None if " " in cause else "1h")
+    state = world.fsm.state
+    await world.do(commands.PlaceTasks([commands.Placement(each, "node-1") for each in state.unplaced_task_ids]))
+    await world.lose("node-1")
+    if cause == "many nodes":
+        details = {"severity": Severity.CRITICAL, "resource": "cluster", "message": "lost", "wall_s": 1.0}
+        await world.do(raise_alert(state, AlertKind.MASS_NODE_LOSS, **details))
+    assert "`hivemind volume promote data" in (await admin.get("/volumes/data"))["message"]
+    group = world.find_group("data")
+    await world.do(commands.BeginFailover(group.id, group.epoch))
+    shown = await admin.get("/volumes/data")
+    assert "about to" not in shown["message"]
+    assert cause in shown["replication"]["pending_failover"]["problem"]
 
 
 async def test_an_app_that_waits_for_its_node_rules_out_a_failover(admin: Any, world: Any) -> None:

@@ -10,9 +10,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import Failover, Promotion, VolumeGroup
 from consensus.queries.volume_copies import is_away
-from consensus.queries.volume_groups import explain_kept_apps, explain_spread, list_group_tasks, merge_policies
+from consensus.queries.volume_groups import explain_held_failover, merge_policies
 from consensus.store.state import State
-from hivemind.orchestrator import mass_loss
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
 
@@ -65,7 +64,7 @@ def choose_copy(
         max_loss_s = merge_policies(state, group.volumes).max_loss_s
         reasons = [_explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s) for each in choices]
         choices = [choice for choice, reason in zip(choices, reasons, strict=True) if not reason]
-        if reason := _explain_wait(state, group, wall_s) or ("" if choices else reasons[0]):
+        if reason := explain_held_failover(state, group, wall_s) or ("" if choices else reasons[0]):
             return f"{reason}; the copy on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
     # Data counts for more than a place to run: the apps can follow by a handover.
     equals = (choice for choice in choices if choice.rounds == choices[0].rounds)
@@ -103,28 +102,6 @@ def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choic
         return "no copy was completed since the volumes last moved or changed"
     if choice.promotion.lag_s > max_loss_s:
         return f"the lag may have been above max_loss ({max_loss_s:g} s)"
-    return ""
-
-
-def _explain_wait(state: State, group: VolumeGroup, wall_s: float) -> str:
-    """Say why no copy is promoted without an order, however new it is; "" if one may be."""
-    if not is_away(state, group.writer):
-        return "the node is up, and its data may turn up again"
-    if group.fence != "armed":
-        return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"
-    if spread := explain_spread(state, group.volumes, group.mirror_ids):
-        return spread
-    if mass_loss.pauses_rescheduling(state):
-        return "many nodes were lost at once"
-    node = state.nodes.get(group.writer)
-    for task in list_group_tasks(state, group):
-        app = state.apps.get(task.app)
-        if node is None or app is None or task.node_id != node.id or task.has_completed:
-            continue
-        if reason := explain_kept_apps(state, [task]):
-            return reason
-        if wall_s - node.status_since_s < app.spec.reschedule_after_s:
-            return f"app {short(app.name)} waits for its reschedule_after"
     return ""
 
 
