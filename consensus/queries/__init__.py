@@ -4,7 +4,7 @@ awaited_ports.py    the ports on which a replica must listen before it gets requ
 certificates.py     which certificate serves a domain
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
                     daemon's user
-copy_quota.py       what the copies of volumes on other nodes add to the storage that quotas count
+copy_quota.py       what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count
 data_uses.py        what uses a secret or a config file, and which versions of it
 domains.py          which apps have a domain, and which nodes answer it
 drain.py            the progress of a node's drain, and the reasons why tasks are still on the node

@@ -13,7 +13,7 @@ inventory    pure: compares the engine's volumes with the cluster's records
 uses         keeps a volume's data from being replaced while a container uses it
 turns        makes a container wait for others that write to the same volume
 data         usage, backup, restore and copy of this node's volumes; `results` has their values and errors
-update_snapshots  takes the snapshots that are due before an updated app starts
+update_snapshots  takes the snapshots that are due before an updated app starts, or its pre hook
 pool_moves   moves volumes that have data into the storage pool
 folder_plan  pure: which edits of a client's folder go to its volume; `folder_sync` copies them
 thread_streams  streams between the event loop and worker threads
