@@ -57,6 +57,8 @@ def test_pools_copies_and_fences_work() -> None:
         machine = lab.machine(1)
         print(machine.shell("uname -r; btrfs --version | head -n 1"))
         options = ["-m", "not soak and not docker", "--timeout=900", "--junitxml=/root/results.xml", "--tb=short"]
+        # The newer format has no properties, which some tests record.
+        options += ["-o", "junit_family=xunit1"]
         command = shlex.join([sys.executable, "-m", "pytest", *options, *TESTS])
         print(machine.shell(f"cd {shlex.quote(str(ROOT))} && {command}"))
         results = ElementTree.fromstring(machine.shell("cat /root/results.xml"))

@@ -106,8 +106,8 @@ def test_the_manual_is_followed(site: Site, tmp_path: Path) -> None:
     (copies,), (lost,) = pages(["volume-copies"]), pages(["lost-data"])
 
     def follow(text: str, given: str = "") -> None:
-        (tmp_path / "part.md").write_text(text)
-        reader.follow(tmp_path / "part.md", given)
+        (tmp_path / copies.name).write_text(text)
+        reader.follow(tmp_path / copies.name, given)
 
     def read_volume() -> dict:
         return site.call("GET", "/volumes/data?namespace=shop")

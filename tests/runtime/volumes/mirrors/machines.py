@@ -140,7 +140,10 @@ class Machine:
         return {volume: answer[key] for volume, key in keys.items() if key in answer}
 
     def list_snapshots(self, volume="data"):
-        return sorted((self.root / "mirrors" / self.site.keys[volume]).glob("*"))
+        try:
+            return sorted((self.root / "mirrors" / self.site.keys[volume]).iterdir())
+        except FileNotFoundError:  # The cleaner's thread may remove the folder at any time.
+            return []
 
     def find_copy(self, volume="data") -> Path:
         """Return the snapshot that this machine reports."""

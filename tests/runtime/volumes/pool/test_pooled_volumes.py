@@ -22,6 +22,7 @@ from runtime.volumes.results import VolumeBusy, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.space import VolumeSpace
 from tests.runtime.volumes.hosts import Host, World
 from tests.support.pools import MIB, SMALL
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -214,7 +215,13 @@ async def test_a_full_pool_refuses_writes_raises_an_alert_and_recovers(world, bt
     world.feed.accepted(c.DeleteVolume("data"))
     await world.bring_back(host).clean()
     await wait_for_deletions(host.pool.root)
-    assert host.pool.measure().free > 100 * MIB
+
+    def has_room():
+        # The space of a deleted subvolume is free only after a further commit.
+        btrfs.sync(host.pool.root)
+        return host.pool.measure().free > 100 * MIB
+
+    wait_until(has_room, 120, "the space of the deleted volume")
 
 
 async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs_pool):
