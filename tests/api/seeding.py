@@ -186,7 +186,7 @@ class Seeded:
             "/services/{service_name}": {"prefer": "local"},
             "/backup-schedules": {"name": f"{self.namespace}-new-schedule", **self._backup()},
             "/backup-schedules/{name}": {"name": self.schedule, **self._backup()},
-            "/volumes/{volume_name}": {"max_loss": "30s"},
+            "/volumes/{volume_name}": {"max_loss": "30s", "size": "2G"},
             "/volumes/{volume_name}/clone": {"name": f"{self.namespace}-clone"},
             "/volumes/{volume_name}/snapshots": {"name": f"{self.namespace}-snapshot"},
         }

@@ -55,7 +55,7 @@ KEPT = {
     *("secrets", "secret_versions", "secret_accesses", "data_keys", "config_files", "config_versions", "specs"),
     *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
     *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
-    *("acme_accounts", "app_volumes", "stopped_apps", "upgrades"),
+    *("acme_accounts", "app_volumes", "stopped_apps", "upgrades", "volume_policies"),
 }
 EMPTIED = {
     "nodes",
@@ -66,8 +66,11 @@ EMPTIED = {
     "volume_adoptions",
     "kept_copies",
     "discarded_copies",
+    "volume_groups",
+    "mirror_discards",
+    "storage_pools",
 }
-CHANGED = {"tasks", "certificates", "cluster_images", "live_copies", "alerts"}
+CHANGED = {"tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"}
 
 
 def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration, State]:

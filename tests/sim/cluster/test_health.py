@@ -166,7 +166,7 @@ def test_a_drain_moves_replicas_and_a_node_with_tasks_cannot_be_removed(three: S
     done = three.cli(2, "node", "drain", node, "--wait", "--timeout", "60", timeout_s=90)
     assert done.returncode == 0, done.stderr
     catch_up(three)
-    assert _get(three, f"/nodes/{node}")["drain"] == {"total": 1, "done": 1, "remaining": []}
+    assert _get(three, f"/nodes/{node}")["drain"] == {"total": 1, "done": 1, "remaining": [], "copies": []}
     assert len([item for item in containers(three, 1, "moved") if item["status"] == "running"]) == 3
     with three.client(2) as client:
         changes = {"labels": {"zone": None}, "remove_taints": [{"key": "full"}]}
