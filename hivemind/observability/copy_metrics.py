@@ -22,7 +22,6 @@ def collect_copy_metrics(list_lags: Callable[[], Iterable[tuple[str, float]]]) -
         )
         for volume, lag_s in list_lags():
             lags.add_metric([split(volume)[0] or DEFAULT, short(volume)], lag_s)
-        if lags.samples:
-            yield lags
+        yield lags
 
     return collect

@@ -84,4 +84,4 @@ def test_the_gauge_has_a_sample_for_each_copy():
         ("shop", "data", 1.5),
         ("default", "files", 3.0),
     ]
-    assert not list(collect_copy_metrics(list)())
+    assert [family.samples for family in collect_copy_metrics(list)()] == [[]]
