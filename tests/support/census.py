@@ -16,6 +16,8 @@ from typing import Any
 
 import msgspec
 
+from consensus.store.persistent_map import Map
+
 _PLAIN = frozenset((str, bytes, int, float, bool, type(None), CodeType))
 _BYTES_PER_REFERENCE = 64
 _LRU_CACHE = type(functools.cache(len))
@@ -25,8 +27,8 @@ _FRAMES = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorT
 def count_references(roots: Iterable[object], *, skipped: Container[str] = ()) -> Counter[str]:
     """The number of references below each holder, such as `StateMachine._sessions` or `Agent.run:pending`.
 
-    Builtin containers count for their holder. The walk enters neither the holders in `skipped`, nor
-    deques and caches with a maximum size.
+    Builtin containers and the state's maps count for their holder. The walk enters neither the holders in `skipped`,
+    nor deques and caches with a maximum size.
     """
     counts: Counter[str] = Counter()
     queue = deque(("root", root) for root in roots)
@@ -87,6 +89,9 @@ def _is_bounded(value: object) -> bool:
 
 def _children(value: Any, holder: str) -> Iterator[tuple[str, object]]:
     kind = type(value)
+    if kind is Map:
+        yield from ((holder, each) for pair in value.items() for each in pair)
+        return
     variables = _variables(value, kind)
     yield from variables.items()
     if issubclass(kind, dict):
