@@ -66,7 +66,7 @@ function RowActions({ schedule }) {
   return html`
     <${Action} needs="POST /backup-schedules/{name}/run" namespace=${namespace} label="Back up now" disabled=${schedule.status === "running"} run=${() => post(`${path}/run${query}`)} done=${`Backup of ${schedule.volume} started`} />
     <${Action} needs="POST /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${schedule.volume}?`} command=${["volume", "backup-schedule", "restore", name, ...(backup ? [backup] : []), ...where]}
-      about=${isDump ? "The data of the running database is replaced by that of the dump." : "All files in the volume are replaced by those of the backup. Stop the app that uses it first."} opened=${() => setBackup("")}
+      about=${isDump ? "The dump replaces the data of the running database." : "All files in the volume are replaced by those of the backup. Stop the app that uses it first."} opened=${() => setBackup("")}
       run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, ...(backup && { backup }) })} done=${`${schedule.volume} restored`}>
       <${RestoreNote} path=${`/volumes/${part(schedule.volume)}${query}`} />
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
