@@ -17,6 +17,7 @@ ROOT = Path(__file__).parents[2]
 STARTERS = {"run_process", "open_process", "subprocess.run", "subprocess.Popen", "subprocess.check_output"}
 WITHOUT_DAEMON = ("hivemind/cli/", "hivemind/machine/", "hivemind/installation/", "hivemind/client/")
 PROTECTED = {
+    "hivemind/observability/service_manager.py": "systemctl",
     "runtime/engine/process/engine.py": "the shim, which sets the score of its task",
     "runtime/engine/process/exec.py": "`_as_task` sets the score",
     "runtime/engine/reserve.py": "systemctl",
@@ -24,6 +25,9 @@ PROTECTED = {
     "runtime/proxy/haproxy.py": "HAProxy carries traffic",
     "runtime/scanning/confinement.py": "runs `true`",
     "runtime/trees.py": "rm",
+    "runtime/volumes/mirrors/freezer.py": "the shell that thaws the containers must not be killed",
+    "runtime/volumes/mirrors/programs.py": "btrfs send and receive, which a machine in distress needs most",
+    "runtime/volumes/pool/image.py": "mkfs and mount",
 }
 """The sources whose child processes keep the daemon's score, and why."""
 
