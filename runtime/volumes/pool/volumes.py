@@ -6,6 +6,7 @@ it is made again whenever it is missing, and a container cannot start while the 
 
 from __future__ import annotations
 
+import errno
 import secrets
 import time
 from collections.abc import Iterator, Mapping
@@ -145,9 +146,18 @@ class PooledVolumes:
     def _remove(self, name: str) -> None:
         """Rename the folder first: half a volume must not be found after a crash."""
         folder = self._find_folder(name)
-        if folder.exists():
-            remove_tree(folder.rename(self._name_temporary()))
-            btrfs.sync(self._pool.root)
+        if not folder.exists():
+            return
+        try:
+            folder = folder.rename(self._name_temporary())
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            # A full btrfs keeps a reserve for deletions, but none for a rename. A subvolume goes in one step, too.
+            if (folder / _DATA).exists():
+                remove_tree(folder / _DATA)
+        remove_tree(folder)
+        btrfs.sync(self._pool.root)
 
     def _name_temporary(self) -> Path:
         return self._pool.root / "tmp" / f"volume-{secrets.token_hex(8)}"

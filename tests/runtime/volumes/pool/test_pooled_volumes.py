@@ -224,6 +224,23 @@ async def test_a_full_pool_refuses_writes_raises_an_alert_and_recovers(world, bt
     wait_until(has_room, 120, "the space of the deleted volume")
 
 
+async def test_a_volume_is_deleted_from_a_pool_that_has_no_room_for_a_rename(world, btrfs_pool, monkeypatch):
+    host = world.join("a", pool=btrfs_pool.closed())
+    create(world)
+    await host.write("data", "row")
+    rename = Path.rename
+
+    def refuse(path, target):
+        if path.parent == host.pool.root / "volumes":
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return rename(path, target)
+
+    monkeypatch.setattr(Path, "rename", refuse)
+    world.feed.accepted(c.DeleteVolume("data"))
+    await host.clean()
+    assert os.listdir(host.pool.root / "volumes") == []
+
+
 async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs_pool):
     root = (await btrfs_pool()).root
 
