@@ -80,6 +80,7 @@ class Receiver:
                 self._check_writer(peer, follow)
                 held = await self._record(follow, offer, held)
             except Exception:
+                # Whatever the cause, half a round must not keep its space. `serve` reports the error.
                 await self._remove_unfinished(follow)
                 raise
 
