@@ -164,9 +164,9 @@ def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
     return name and f"app {short(name)} also writes to a volume on a server, which the fence does not stop"
 
 
-def is_mass_loss(state: State) -> bool:
-    """Return whether so many nodes were lost at once that tasks and writers stay on them."""
-    return any(alert.topic[0] is AlertKind.MASS_NODE_LOSS for alert in state.alerts.values())
+def find_mass_loss(state: State) -> Alert | None:
+    """Return the alert that so many nodes were lost at once that tasks and writers stay on them."""
+    return next((alert for alert in state.alerts.values() if alert.topic[0] is AlertKind.MASS_NODE_LOSS), None)
 
 
 def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> str:
@@ -177,7 +177,7 @@ def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> st
         return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"
     if spread := explain_spread(state, group.volumes, group.mirror_ids):
         return spread
-    if is_mass_loss(state):
+    if find_mass_loss(state) is not None:
         return "many nodes were lost at once"
     node = state.nodes.get(group.writer)
     for task in list_group_tasks(state, group):

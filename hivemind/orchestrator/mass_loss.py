@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node, NodeStatus
-from consensus.queries.volume_groups import is_mass_loss
+from consensus.queries.volume_groups import find_mass_loss
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import raise_alert
 from hivemind.orchestrator.config import OrchestratorConfig
@@ -24,18 +24,14 @@ _LEAST_NODES = 2
 
 def pauses_rescheduling(state: State) -> bool:
     """Whether tasks stay on their lost nodes because of a mass loss."""
-    return is_mass_loss(state)
-
-
-def _raised(state: State) -> Alert | None:
-    return next((alert for alert in state.alerts.values() if alert.topic[0] is AlertKind.MASS_NODE_LOSS), None)
+    return find_mass_loss(state) is not None
 
 
 def plan(
     state: State, evidence: Mapping[str, Evidence], config: OrchestratorConfig, wall_s: float
 ) -> list[RaiseAlert | ResolveAlert]:
     """Raise or resolve the alert. `wall_s` is Unix time, as in the state."""
-    alert = _raised(state)
+    alert = find_mass_loss(state)
     nodes = state.nodes.values()
     staying = [node for node in nodes if node.status in (NodeStatus.READY, NodeStatus.RESTARTING)]
     # Nodes that are about to be lost count, too, or the tasks of the first one would move before the others are lost.
