@@ -16,6 +16,7 @@ logs/           keeps log lines that the engine would lose
 history/        the usage of CPU, memory and network in the last hours
 gateway/        access to the containers of any node: logs, statistics, health and commands
 network/        published ports, the overlay network between the containers of all nodes, and their DNS names
+addresses/      the floating addresses of this node
 proxy/          the proxy of the apps' domains
 node/           measures this node, and reports its state to the cluster
 supervision/    keeps an unexpected error from stopping more than its own part, task or app

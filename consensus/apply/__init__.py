@@ -7,6 +7,7 @@ draft.py  a draft: the next State in the making while one command is applied
 
 rows.py            nouns without rules of their own
 access.py          roles, groups, and notes for the audit log
+address.py         floating addresses
 alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps: deploy, scale, restart, delete
 backup.py          scheduled backups
@@ -54,6 +55,7 @@ from typing import Any
 from consensus import commands
 from consensus.apply import (
     access,
+    address,
     alert,
     alert_receiver,
     anonymous_volume,
@@ -176,6 +178,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CancelFailover: volume_writer.cancel_failover,
     commands.DelayFailover: volume_writer.delay_failover,
     commands.FinishFailover: volume_writer.finish_failover,
+    commands.CreateAddress: address.create,
+    commands.AssignAddress: address.assign,
     commands.ReportPool: volume_group.report_pool,
     commands.ReportMirror: volume_group.report_mirror,
     commands.ForgetMirrors: volume_group.forget_mirrors,

@@ -31,10 +31,16 @@ def create_provider(draft: Draft, command: CreateCloudProvider) -> AnyOutcome:
 
 def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
     new, old = command.row, draft.state.cloud_providers.get(command.row.name)
-    machines = _machines_of(draft, new.name)
+    machines, addresses = _machines_of(draft, new.name), _list_addresses(draft, new.name)
     for field in ("provider_type", "region", "project"):
         if old is not None and machines and getattr(new, field) != getattr(old, field):
             return conflict(f"{field}: cannot change, because the provider has machines: {', '.join(machines)}")
+        if (
+            old is not None
+            and getattr(new, field) != getattr(old, field)
+            and (used := _list_addresses(draft, new.name))
+        ):
+            return conflict(f"{field}: cannot change, because the provider has floating addresses: {used}")
     return _without_secret(draft, new) or rows.update(draft, command)
 
 
@@ -43,7 +49,13 @@ def delete_provider(draft: Draft, command: DeleteCloudProvider) -> AnyOutcome:
         return conflict(f"cloud provider {command.name!r} has machines, delete them first: {', '.join(machines)}")
     if pools := sorted(pool.name for pool in draft.state.node_pools.values() if pool.provider == command.name):
         return conflict(f"cloud provider {command.name!r} has node pools, delete them first: {', '.join(pools)}")
+    if addresses := _list_addresses(draft, command.name):
+        return conflict(f"cloud provider {command.name!r} has floating addresses, delete them first: {addresses}")
     return rows.delete(draft, command)
+
+
+def _list_addresses(draft: Draft, provider: str) -> str:
+    return ", ".join(sorted(row.address for row in draft.state.addresses.values() if row.provider == provider))
 
 
 def _machines_of(draft: Draft, provider: str) -> list[str]:

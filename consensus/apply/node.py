@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import subnets, update_snapshot, volume_group
+from consensus.apply import address, subnets, update_snapshot, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import release
 from consensus.commands import (
@@ -185,6 +185,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
         release(draft, task)
     _change_status(draft, node, NodeStatus.LEFT, "removed")
     draft.delete_node(node.id)
+    address.forget_node(draft, node.id)
     volume_group.forget_node(draft, node.id)
     update_snapshot.forget_node(draft, node.id)
     subnets.settle(draft)

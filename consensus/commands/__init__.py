@@ -6,6 +6,7 @@ default.
 
 base.py            the base of all commands, and the commands of nouns that need no others
 access.py          roles, groups, and notes for the audit log
+address.py         floating addresses
 alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps, as users change them
 backup.py          scheduled backups
@@ -48,6 +49,7 @@ from consensus.commands.access import (
     UpdateGroup,
     UpdateRole,
 )
+from consensus.commands.address import AssignAddress, CreateAddress, DeleteAddress
 from consensus.commands.alert import AcknowledgeAlert, RaiseAlert, ResolveAlert
 from consensus.commands.alert_receiver import (
     CreateAlertReceiver,
@@ -299,6 +301,9 @@ AnyCommand = (
     | DelayHandover
     | FinishFailover
     | ReportPool
+    | CreateAddress
+    | DeleteAddress
+    | AssignAddress
     | ReportMirror
     | ForgetMirrors
     | ReportFence

@@ -26,6 +26,7 @@ from typing import Any, Union, get_args, get_origin
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
+from consensus.commands.address import AssignAddress
 from consensus.commands.alert_receiver import RecordSentAlerts
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
 from consensus.commands.app import ScaleApp, StartApp, StopApp
@@ -277,6 +278,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     DelayHandover: 4,
     FinishFailover: 4,
     ReportPool: 4,
+    AssignAddress: 4,
     ReportMirror: 4,
     ForgetMirrors: 4,
     ReportFence: 4,

@@ -31,6 +31,7 @@ quantity.py          sizes and durations as users write them; urls.py: checks of
 service.py           services; published_port.py: ports that nodes open for clients
 http_route.py        domains and paths under which HTTP clients reach apps
 network.py           the overlay
+address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them

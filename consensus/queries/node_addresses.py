@@ -33,4 +33,6 @@ def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> boo
     # The first address of each subnet of the overlay is its node's.
     if in_ranges(chain(_NODE_RANGES, network.ranges, network.ranges6), text):
         return True
-    return not at_port_of_apps and any(node.facts.address == text for node in state.nodes.values())
+    return not at_port_of_apps and (
+        text in state.addresses or any(node.facts.address == text for node in state.nodes.values())
+    )

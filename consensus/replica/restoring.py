@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.apply import address, volume_copy, volume_group
 from consensus.apply import node as nodes
 from consensus.apply import user as users
-from consensus.apply import volume_copy, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
@@ -65,6 +65,7 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
         draft.delete(VolumeAdoption, volume)
     volume_copy.forget_cluster(draft, before.id)
     volume_group.forget_cluster(draft)
+    address.suspend_all(draft)
     if admin is not None:
         known = draft.state.users.get(admin.id)
         if known is not None:

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from consensus.model.access import Group, OwnRole
+from consensus.model.address import FloatingAddress
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
 from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
@@ -182,6 +183,7 @@ class State(Struct, frozen=True, kw_only=True):
     volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
     mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
     storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
+    addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()

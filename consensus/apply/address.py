@@ -1,0 +1,66 @@
+"""Floating addresses."""
+
+from __future__ import annotations
+
+import ipaddress
+
+from msgspec.structs import replace
+
+from consensus.apply import rows
+from consensus.apply.draft import Draft
+from consensus.commands import AssignAddress, CreateAddress
+from consensus.model.address import MOST_ROUTER_ID, FloatingAddress
+from consensus.model.event import EventType
+from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.addresses import check_new_address
+from consensus.store.state import State
+
+
+def create(draft: Draft, command: CreateAddress) -> AnyOutcome:
+    row = command.row
+    if refusal := check_new_address(draft.state, row):
+        return refusal
+    if row.address in draft.state.addresses:
+        draft.delete(FloatingAddress, row.address)
+    router_id = 0 if row.provider else _choose_router_id(draft.state, row.address)
+    if router_id is None:
+        return conflict(f"address: the cluster has {MOST_ROUTER_ID} floating addresses on LANs, which is VRRP's limit")
+    row = replace(
+        row, router_id=router_id, assigned_to=None, wanted_at=None, suspended=False, created_at_s=draft.time_s
+    )
+    return rows.create(draft, CreateAddress(row))
+
+
+def _choose_router_id(state: State, address: str) -> int | None:
+    """Return a free id, if possible the address's last byte, which others on the same LAN are unlikely to have."""
+    taken = {row.router_id for row in state.addresses.values()}
+    first = ipaddress.ip_address(address).packed[-1] or 1
+    ids = (*range(first, MOST_ROUTER_ID + 1), *range(1, first))
+    return next((each for each in ids if each not in taken), None)
+
+
+def assign(draft: Draft, command: AssignAddress) -> AnyOutcome:
+    row = draft.state.addresses.get(command.address)
+    if row is None or row.provider is None or row.suspended:
+        return not_found("floating address", command.address)
+    for node_id in (command.assigned_to, command.wanted_at):
+        if node_id is not None and node_id not in draft.state.nodes:
+            return not_found("node", node_id)
+    draft.put(replace(row, assigned_to=command.assigned_to, wanted_at=command.wanted_at))
+    if command.assigned_to not in (None, row.assigned_to):
+        resources = [f"address/{row.address}", f"node/{command.assigned_to}"]
+        draft.emit(EventType.ADDRESS_MOVED, resources, name=row.address, node_id=command.assigned_to)
+    return Done()
+
+
+def forget_node(draft: Draft, node_id: str) -> None:
+    for _, row in sorted(draft.state.addresses.items()):
+        if node_id in (row.assigned_to, row.wanted_at):
+            assigned_to, wanted_at = (None if each == node_id else each for each in (row.assigned_to, row.wanted_at))
+            draft.put(replace(row, assigned_to=assigned_to, wanted_at=wanted_at))
+
+
+def suspend_all(draft: Draft) -> None:
+    """Keep a cluster that is restored from a backup from taking the addresses of the original, which may still run."""
+    for _, row in sorted(draft.state.addresses.items()):
+        draft.put(replace(row, suspended=True))

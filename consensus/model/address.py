@@ -1,0 +1,81 @@
+"""Floating addresses: IP addresses that one node at a time holds, and that move to another when it fails."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterator
+
+from msgspec import Struct, field
+
+MOST_ROUTER_ID = 255
+"""VRRP tells the addresses of a LAN apart by one byte."""
+PROVIDER_TYPES = ("aws", "digitalocean", "hetzner")
+"""The clouds whose floating addresses the leader moves."""
+_INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}")
+
+
+class FloatingAddress(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An address at which domains, published ports and the API answer for as long as one of its candidates runs.
+
+    On a LAN the nodes choose the holder among themselves, so the state does not know it.
+
+    Attributes:
+        address: as `parse_address` returns it.
+        node_selector: the labels that a holder needs.
+        interface: where the holder has the address; by default the interface whose subnet contains it.
+        provider: the cloud provider that routes the address; None on a LAN.
+        router_id: the address's number in VRRP, which `apply` chooses.
+        assigned_to: the node at which the provider was last seen to have the address.
+        wanted_at: the node to which the leader is moving the address at the provider.
+        suspended: whether the row comes from the backup of another cluster, which may still use the address. No node
+            holds it until it is created again.
+        created_at_s: in Unix seconds.
+    """
+
+    address: str
+    node_selector: dict[str, str] = field(default_factory=dict)
+    interface: str | None = None
+    provider: str | None = None
+    router_id: int = 0
+    assigned_to: str | None = None
+    wanted_at: str | None = None
+    suspended: bool = False
+    labels: dict[str, str] = field(default_factory=dict)
+    created_at_s: float = 0.0
+
+    @property
+    def is_ipv6(self) -> bool:
+        return ":" in self.address
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """The errors that the types cannot catch, as pairs of field and message."""
+        try:
+            if (canonical := parse_address(self.address)) != self.address:
+                yield "address", f"expected it in the form {canonical}"
+        except ValueError as error:
+            yield "address", str(error)
+        if self.interface is not None and _INTERFACE.fullmatch(self.interface) is None:
+            yield "interface", "expected the name of a network interface, such as eth0"
+
+
+def parse_address(text: str) -> str:
+    """Return the canonical form of an address that a machine can have. Raises ValueError with what was expected."""
+    expected = "expected an IP address such as 192.168.1.50 or 2001:db8::50"
+    if "/" in text or "%" in text:
+        raise ValueError(f"{expected}, without a prefix length or a zone")
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        raise ValueError(f"{expected}, got {text[:60]!r}") from None
+    address = getattr(address, "ipv4_mapped", None) or address
+    kinds = {
+        "a loopback address": address.is_loopback,
+        "a multicast address": address.is_multicast,
+        "link-local": address.is_link_local,
+        "reserved": address.packed[0] == 0 or (address.version == 4 and address.is_reserved),
+    }
+    for kind, applies in kinds.items():
+        if applies:
+            raise ValueError(f"{expected}, but {address} is {kind}")
+    return str(address)

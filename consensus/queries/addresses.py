@@ -1,0 +1,49 @@
+"""Which addresses may become floating addresses, and which nodes may hold them. Pure."""
+
+from __future__ import annotations
+
+from consensus.model.address import PROVIDER_TYPES, FloatingAddress
+from consensus.model.network import Network, in_ranges
+from consensus.model.node import Node, NodeStatus
+from consensus.outcomes import Refusal, conflict, invalid
+from consensus.store.state import State
+
+
+def list_candidates(state: State, address: FloatingAddress) -> list[Node]:
+    """Return the members with the address's labels, whatever their status, sorted by id."""
+    if address.suspended:
+        return []
+    wanted = address.node_selector.items()
+    return [node for _, node in sorted(state.nodes.items()) if wanted <= node.all_labels.items()]
+
+
+def is_willing(node: Node) -> bool:
+    """Return whether the node should hold addresses while another candidate could."""
+    return not (node.draining or node.maintenance or node.status is NodeStatus.LEFT)
+
+
+def check_new_address(state: State, row: FloatingAddress) -> Refusal | None:
+    """Return why the state cannot take `row`. Whether another machine uses the address is for the nodes to find out."""
+    for field, message in row.problems():
+        return invalid(f"{field}: {message}")
+    known = state.addresses.get(row.address)
+    if known is not None and not known.suspended:
+        return conflict(f"floating address {row.address} already exists")
+    for _, node in sorted(state.nodes.items()):
+        if node.facts.address == row.address:
+            return conflict(f"address: expected an unused address, but {row.address} belongs to node {node.id}")
+    network = Network() if state.cluster is None else state.cluster.network
+    for subnet in (*network.ranges, *network.ranges6, network.service_range):
+        if in_ranges([subnet], row.address):
+            return invalid(f"address: expected an address of the nodes' network, but {subnet} is the overlay's")
+    return None if row.provider is None else _check_provider(state, row.provider)
+
+
+def _check_provider(state: State, name: str) -> Refusal | None:
+    provider = state.cloud_providers.get(name)
+    if provider is None:
+        return invalid(f"provider: there is no cloud provider {name!r}")
+    if provider.provider_type not in PROVIDER_TYPES:
+        types = ", ".join(PROVIDER_TYPES)
+        return invalid(f"provider: expected one of the types {types}, but {name} is {provider.provider_type}")
+    return None
