@@ -35,12 +35,8 @@ def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
     for field in ("provider_type", "region", "project"):
         if old is not None and machines and getattr(new, field) != getattr(old, field):
             return conflict(f"{field}: cannot change, because the provider has machines: {', '.join(machines)}")
-        if (
-            old is not None
-            and getattr(new, field) != getattr(old, field)
-            and (used := _list_addresses(draft, new.name))
-        ):
-            return conflict(f"{field}: cannot change, because the provider has floating addresses: {used}")
+        if old is not None and addresses and getattr(new, field) != getattr(old, field):
+            return conflict(f"{field}: cannot change, because the provider has floating addresses: {addresses}")
     return _without_secret(draft, new) or rows.update(draft, command)
 
 

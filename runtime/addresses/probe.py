@@ -83,12 +83,16 @@ async def probe(request: ProbeRequest) -> ProbeResult:
             return ProbeResult(interface=own.name, used_by=own.mac.hex(":"), is_own=True)
     link = choose_link(links, request.address, request.interface)
     if link is None:
-        missing = "interface with a subnet that contains it" if request.interface is None else request.interface
-        return ProbeResult(problem=f"the machine has no {missing}")
+        missing = request.interface or "with a subnet that contains it"
+        return ProbeResult(problem=f"the machine has no interface {missing}")
     subnet = link.find_subnet(address)
     result = ProbeResult(interface=link.name, subnet="" if subnet is None else str(subnet))
     for problem in _list_problems(link, subnet, address):
         return replace(result, problem=problem)
+    # Without a carrier, questions are lost without an error.
+    statistics = (await trio.to_thread.run_sync(psutil.net_if_stats)).get(link.name)
+    if statistics is None or not statistics.isup:
+        return replace(result, problem=f"cannot ask for it, because {link.name} is down")
     try:
         return replace(result, used_by=await _ask(link, address))
     except OSError as error:
