@@ -8,7 +8,7 @@ FROM $BASE
 COPY hivemind_*64.deb /tmp/
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-      /tmp/hivemind_*.deb btrfs-progs ca-certificates haproxy iptables nftables wireguard-tools \
+      /tmp/hivemind_*.deb btrfs-progs ca-certificates haproxy iptables keepalived nftables wireguard-tools \
  && rm -rf /tmp/hivemind_*.deb /var/lib/apt/lists/*
 ENTRYPOINT ["hivemind"]
 CMD ["daemon"]

@@ -99,6 +99,11 @@ ensure_btrfs() {
   command -v btrfs >/dev/null || { can_apt_install && apt_install btrfs-progs; }
 }
 
+# Installs keepalived, whose service does not start without a configuration. Fails if it is not available.
+ensure_keepalived() {
+  command -v keepalived >/dev/null || [ -x /usr/sbin/keepalived ] || { can_apt_install && apt_install keepalived; }
+}
+
 # Installs HAProxy, but not under systemd, which would start its service. Fails if it is not available.
 ensure_haproxy() {
   command -v haproxy >/dev/null || [ -x /usr/sbin/haproxy ] ||

@@ -25,6 +25,7 @@ from tests.support.garbage import RareCollections
 from tests.support.go import why_no_go
 from tests.support.haproxy import why_no_haproxy
 from tests.support.images import BUSYBOX_IMAGE, BusyboxMissing, busybox_archive, find_busybox
+from tests.support.keepalived import why_no_keepalived
 from tests.support.knot import why_no_lego
 from tests.support.orderly_end import OrderlyEnd
 from tests.support.pebble import why_no_pebble
@@ -90,6 +91,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "go: needs Go and unshare (scripts/test installs golang-go where it can)")
     config.addinivalue_line("markers", "trivy: needs Trivy (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "haproxy: needs HAProxy and root (scripts/test installs it where it can)")
+    config.addinivalue_line("markers", "keepalived: needs keepalived and root (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "pebble: needs Pebble, an ACME server (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "lego: needs lego and Knot DNS (scripts/test installs them where it can)")
     config.addinivalue_line("markers", "prometheus: needs Prometheus (scripts/test installs it where it can)")
@@ -114,6 +116,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         ("pebble", why_no_pebble),
         ("lego", why_no_lego),
         ("haproxy", why_no_haproxy),
+        ("keepalived", why_no_keepalived),
     ):
         reason = why_not() if by_marker[marker] else None
         if reason is None:

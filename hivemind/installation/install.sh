@@ -106,7 +106,7 @@ main() {
   # shellcheck disable=SC2086 # These are several words.
   install_packages $missing
   [ "$dry" ] || find_python || fail "expected Python 3.11 or newer, got $(python3 --version 2>&1)"
-  if [ "$node$member" ]; then install_btrfs; fi
+  if [ "$node$member" ]; then install_extras; fi
   if [ "$node" ]; then start_engine; fi
   install_program
   if [ "$node" ]; then write_settings; fi
@@ -328,12 +328,17 @@ try_packages() {
   fi
 }
 
-# Only the storage pool needs it, so a node is installed without it, too. Enterprise Linux has no btrfs.
-install_btrfs() {
-  has mkfs.btrfs && return
+# Only single features need these, so a node is installed without them, too. Enterprise Linux has no btrfs.
+install_extras() {
+  install_extra mkfs.btrfs btrfs-progs "has no storage pool, and takes no volumes with copies"
+  install_extra keepalived keepalived "holds no floating addresses"
+}
+
+install_extra() {
+  has "$1" && return
   refresh_offers
-  if [ "$(find_offer btrfs-progs)" ] || { [ "$dry" ] && has apt-get; }; then try_packages btrfs-progs && return; fi
-  say "Without btrfs-progs, this node has no storage pool, and takes no volumes with copies."
+  if [ "$(find_offer "$2")" ] || { [ "$dry" ] && has apt-get; }; then try_packages "$2" && return; fi
+  say "Without $2, this node $3."
 }
 
 install_packages() {

@@ -64,6 +64,7 @@ async def examine(config: DaemonConfig) -> list[Finding]:
         *_isolation(config, docker, running=running is not None),
         *await trio.to_thread.run_sync(partial(reading.examine, config, has_overlay=has_overlay)),
         await trio.to_thread.run_sync(_proxy),
+        findings.keepalived(is_installed=find_command("keepalived") is not None),
         findings.lego(find_command("lego")),
         *([findings.git(find_command("git"))] if docker else ()),
         findings.clock(await trio.to_thread.run_sync(_synchronised), await _clocks(config)),

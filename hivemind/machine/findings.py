@@ -18,6 +18,8 @@ MIN_MEMORY_BYTES = 512 << 20
 MIN_MTU = 1280
 MIN_DOCKER = (20, 10)
 MIN_HAPROXY = (2, 6)
+VRRP = (0, "112")
+"""keepalived's IP protocol, which has no ports."""
 MAX_CLOCK_DIFFERENCE_S = 30.0
 _CLOCK_ADVICE = (
     "`apt install systemd-timesyncd`, or another NTP client. Certificates and tokens need a clock that is right to the"
@@ -188,6 +190,13 @@ def proxy(version: str, problem: str = "") -> Finding:
     return Finding("domains", Level.OK, f"HAProxy, {found[0]}")
 
 
+def keepalived(*, is_installed: bool) -> Finding:
+    if is_installed:
+        return Finding("addresses", Level.OK, "keepalived is installed")
+    text = "this machine would hold no floating address on a LAN: keepalived is not installed"
+    return Finding("addresses", Level.NOTE, text, "`apt install keepalived`")
+
+
 def pool(place: str, support: Support, *, has_data: bool) -> Finding:
     """`has_data`: whether a pool was created in `place`. Without one, only some features are missing."""
     if not support.problem:
@@ -280,4 +289,4 @@ def missing_address(advertised: str, inner: str) -> Finding:
 
 
 def port_list(wanted: Mapping[Port, str] | Sequence[Port]) -> str:
-    return ", ".join(f"{port}/{protocol}" for port, protocol in wanted)
+    return ", ".join("VRRP" if each == VRRP else f"{each[0]}/{each[1]}" for each in wanted)

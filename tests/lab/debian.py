@@ -41,6 +41,7 @@ DOWNLOADED = (
     "nftables",
     "iptables",
     "haproxy",
+    "keepalived",
     "wireguard-tools",
     "python3-venv",
 )

@@ -9,7 +9,7 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hivemind.machine.findings import Finding, Level, Port, port_list
+from hivemind.machine.findings import VRRP, Finding, Level, Port, port_list
 from hivemind.machine.firewall.rules import Network, Obstacle, Packet, Table, find_obstacles
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT
 
@@ -149,17 +149,23 @@ def _name_firewalls(obstacles: Iterable[Obstacle]) -> str:
 def _open_ports(dropped: dict[Port, list[Obstacle]]) -> Iterator[str]:
     by_zone: dict[str, dict[str, None]] = {}
     for (port, protocol), obstacles in dropped.items():
+        if (port, protocol) == VRRP:
+            of_firewalld, of_ufw = "--add-protocol=vrrp", "from any proto vrrp"
+            of_nft, of_iptables = f"meta l4proto {protocol}", f"-p {protocol}"
+        else:
+            of_firewalld, of_ufw = f"--add-port={port}/{protocol}", f"{port}/{protocol}"
+            of_nft, of_iptables = f"{protocol} dport {port}", f"-p {protocol} --dport {port}"
         for obstacle in obstacles:
             firewall, table, chain = _name_firewall(obstacle), obstacle.table, obstacle.entry.chain
             if firewall == "firewalld":
                 zone = next((f" --zone={m[1]}" for name in obstacle.visited if (m := _ZONE.fullmatch(name))), "")
-                by_zone.setdefault(zone, {})[f"--add-port={port}/{protocol}"] = None
+                by_zone.setdefault(zone, {})[of_firewalld] = None
             elif firewall == "ufw":
-                yield f"ufw allow {port}/{protocol}"
+                yield f"ufw allow {of_ufw}"
             elif table.program == "nft":
-                yield f"nft insert rule {table.family} {table.name} {chain} {protocol} dport {port} accept"
+                yield f"nft insert rule {table.family} {table.name} {chain} {of_nft} accept"
             else:
-                yield f"{table.program} -t {table.name} -I {chain} -p {protocol} --dport {port} -j ACCEPT"
+                yield f"{table.program} -t {table.name} -I {chain} {of_iptables} -j ACCEPT"
     yield from (f"firewall-cmd --permanent{zone} {' '.join(options)}" for zone, options in by_zone.items())
 
 

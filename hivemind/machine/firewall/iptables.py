@@ -8,7 +8,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from hivemind.machine.firewall.rules import Action, Condition, Entry, Field, Match, Rule, Table, Unknown, parse_network
+from hivemind.machine.firewall.rules import (
+    Action,
+    Condition,
+    Entry,
+    Field,
+    Match,
+    Rule,
+    Table,
+    Unknown,
+    name_protocol,
+    parse_network,
+)
 from runtime.network.overlay.firewall import tables
 
 _WORD = re.compile(r'"(?:[^"\\]|\\.)*"|\S+')
@@ -80,6 +91,8 @@ def _parse_condition(option: str, arguments: Sequence[str], *, is_negated: bool)
     values = arguments[0].split(",")
     if option in ("-i", "-o"):
         return Match(_NAMES[option], (re.sub(r"\+$", "*", arguments[0]),), is_negated)
+    if option == "-p":
+        return Match(_NAMES[option], (name_protocol(arguments[0].lower()),), is_negated)
     if option in _NAMES:
         return Match(_NAMES[option], tuple(value.lower() for value in values), is_negated)
     if option in _ADDRESSES:

@@ -18,6 +18,7 @@ from hivemind.machine.firewall.rules import (
     Table,
     Unknown,
     Value,
+    name_protocol,
     parse_network,
 )
 
@@ -177,8 +178,8 @@ def _parse(field: Field, element: Any) -> Iterator[Value]:
             yield range(first, last + 1)
         case int() if field is Field.PORT:
             yield range(element, element + 1)
-        case int() if field is Field.PROTOCOL:
-            yield {6: "tcp", 17: "udp"}.get(element, str(element))
+        case int() | str() if field is Field.PROTOCOL:
+            yield name_protocol(str(element))
         case str() if field is not Field.PORT:
             yield parse_network(element) if is_address else element
         case _:

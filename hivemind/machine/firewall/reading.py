@@ -15,7 +15,7 @@ import psutil
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.network import Encryption, OverlayMode
 from hivemind.config import DaemonConfig
-from hivemind.machine.findings import Finding, Level, Port
+from hivemind.machine.findings import VRRP, Finding, Level, Port
 from hivemind.machine.firewall import iptables, nftables
 from hivemind.machine.firewall.findings import Door, OverlayPaths, judge
 from hivemind.machine.firewall.rules import Field, Match, Network, Table, parse_network
@@ -107,6 +107,9 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
             seeds.append(parse_network(host))
     senders = tuple(seed for seed in seeds if seed.version == own.version)
     yield Door(users="other nodes", ports=tuple(between), link=link, address=own, senders=senders)
+    if _runs_keepalived(config.data_dir):
+        users = "other holders of floating addresses"
+        yield Door(users=users, ports=(VRRP,), link=link, address=own, senders=senders)
     yield Door(users="clients of the API", ports=((config.api_port, "tcp"),), link=link, address=own)
     # Nodes may talk over a VPN, while visitors come by the default route.
     public, defaults = own_address(config.bind), DomainSettings()
@@ -117,6 +120,14 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
         link=find_link(public) or link,
         address=parse_network(public),
         if_closed=Level.PROBLEM if proxied else Level.NOTE,
+    )
+
+
+def _runs_keepalived(data_dir: Path) -> bool:
+    """Return whether the node has started keepalived, as it does for floating addresses on a LAN."""
+    return any(
+        process.info["name"] == "keepalived" and f"{data_dir.absolute()}/" in " ".join(process.info["cmdline"] or ())
+        for process in psutil.process_iter(["name", "cmdline"])
     )
 
 

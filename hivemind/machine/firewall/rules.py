@@ -137,6 +137,11 @@ def find_obstacles(tables: Sequence[Table], packet: Packet) -> Iterator[Obstacle
                 yield Obstacle(table, entry, tuple(trace.ends), doubt, tuple(trace.senders))
 
 
+def name_protocol(text: str) -> str:
+    """Return one spelling of an IP protocol. Programs print VRRP's name or number, depending on /etc/protocols."""
+    return {"6": "tcp", "17": "udp", "vrrp": "112"}.get(text, text)
+
+
 def parse_network(text: str) -> Network:
     """Parse an address, or a network with a prefix length. Raises ValueError."""
     return ip_network(text, strict=False)

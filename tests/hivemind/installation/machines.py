@@ -23,7 +23,7 @@ from hivemind.installation.script import script
 
 _TOOLS = "awk basename cat cp dirname env grep head ln mkdir mv readlink rm sed sort touch tr"
 _PYTHON = Path(sys.executable).resolve()
-_COMMON = {"nftables": "1.0.6", "git": "2.39.5"}
+_COMMON = {"nftables": "1.0.6", "git": "2.39.5", "keepalived": "2.2.7"}
 _APT = _COMMON | {"iptables": "1.8.9-2", "python3-pip": "23.0.1", "ca-certificates": "20230311", "apparmor": "3.0.8"}
 _APT |= {"btrfs-progs": "6.2-1"}
 _DNF = _COMMON | {"iptables-nft": "1.8.10", "podman": "5.6.0", "python3-pip": "23.3.2"}
@@ -182,6 +182,8 @@ class Machine:
                 self.add_program(package, f'PYTHONPATH=$ROOT/site exec {_PYTHON} -S "$@"', files)
             case "python3-pip" | "python3.12-pip":
                 self.write(f"{files}/site/pip.py", _PIP)
+            case "keepalived":
+                self.add_program("keepalived", "", files)
             case "git" | "nftables" | "iptables" | "iptables-nft":
                 self.add_program({"git": "git", "nftables": "nft"}.get(package, "iptables-save"), "", files)
 

@@ -51,7 +51,7 @@ def test_a_new_node_gets_its_packages_and_a_running_engine(system, present, pack
     warnings = re.findall("warning: ([^,;]*)", succeed(machine, "--token", "hm1.a.b"))
     assert warnings == (["with Podman"] if engine == "podman.socket" else [])
     btrfs = [] if system == "Rocky 9.7" else ["btrfs-progs"]
-    assert list_installed(machine) == {"git", "nftables", "haproxy", *btrfs, *packages.split()}
+    assert list_installed(machine) == {"git", "nftables", "haproxy", "keepalived", *btrfs, *packages.split()}
     assert machine.list_changes()[-2:] == [f"systemctl enable --now {engine}", SERVICE]
     config = load({}, {}, tmp_path / "etc/hivemind/config.yaml")
     podman = "unix:///run/podman/podman.sock" if engine == "podman.socket" else None
@@ -247,7 +247,7 @@ def test_an_upgrade_brings_btrfs_where_it_can(is_offered, tmp_path):
     if not is_offered:
         (tmp_path / "offers/btrfs-progs").unlink()
     assert ("no storage pool" in succeed(machine)) != is_offered
-    assert machine.list_changes() == [*(["install btrfs-progs"] if is_offered else []), SERVICE]
+    assert machine.list_changes() == [*(["install btrfs-progs"] if is_offered else []), "install keepalived", SERVICE]
 
 
 def purge_package(machine):

@@ -322,3 +322,32 @@ def test_a_condition_that_is_not_understood_is_named():
 def test_rules_that_cannot_be_read_are_not_called_open(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert summarise(examine()) == [("note", "cannot tell which ports are open: only root can read the rules", "")]
+
+
+@pytest.mark.parametrize(
+    "closing",
+    [
+        "iptables -P INPUT DROP",
+        "iptables-legacy -A INPUT -p 112 -j DROP",
+        "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; policy drop; }'",
+    ],
+)
+def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
+    add_link()
+    sh(closing)
+    assert "VRRP" not in str(examine())
+    monkeypatch.setattr(reading, "_runs_keepalived", lambda _: True)
+    [advice] = [advice for _, text, advice in summarise(examine()) if "drops VRRP from other holders" in text]
+    sh(advice.split("`")[1])
+    assert "VRRP" not in str(summarise(examine()))
+
+
+@pytest.mark.parametrize(
+    ("ruleset", "command"),
+    [("ufw-closed.rules", "ufw allow from any proto vrrp"), ("firewalld-ports.nft", "--add-protocol=vrrp")],
+)
+def test_vrrp_is_opened_in_the_words_of_the_firewall(ruleset, command, monkeypatch):
+    add_link()
+    load(ruleset)
+    monkeypatch.setattr(reading, "_runs_keepalived", lambda _: True)
+    assert [command in advice for _, text, advice in summarise(examine()) if "VRRP" in text] == [True]

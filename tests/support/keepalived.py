@@ -1,0 +1,14 @@
+"""Whether this machine can run tests with keepalived."""
+
+from __future__ import annotations
+
+import os
+
+from hivemind.machine.firewall.reading import find_command
+
+
+def why_no_keepalived() -> str | None:
+    """The reason why tests marked `keepalived` cannot run here; None if they can."""
+    if os.geteuid() != 0:
+        return "floating addresses need root"
+    return None if find_command("keepalived") else "no keepalived (scripts/test installs it where it can)"
