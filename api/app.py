@@ -140,7 +140,7 @@ class Api(QuartTrio):
         configured = self._settings.cors_origins
         if origin is None or origin in configured:
             return configured
-        return configured | {origin} if origin in self._list_member_origins(scope) else configured
+        return configured | {origin} if cors.is_member_origin(origin, self._deps.replica.state, scope) else configured
 
     async def _route_request(self, request: Request, caller: Caller) -> Reply:
         if request.path.startswith(PREFIX):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import AsyncIterable, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any
 
 import structlog
@@ -22,6 +23,8 @@ from api.http.proxies import unwrap_proxied
 log = structlog.get_logger()
 BACKLOG = 512
 LAST_NOTES_S = 1.0
+Accept = Callable[[trio.SocketListener], Awaitable[None]]
+"""Serves the connections of a listener until it is cancelled, and then closes the listener."""
 
 
 class ServeConfig(Struct, frozen=True, kw_only=True):
@@ -119,6 +122,7 @@ async def serve(
     config: ServeConfig | None = None,
     tls: Tls | None = None,
     proxied: AsyncIterable[trio.SocketStream] | None = None,
+    accept_more: Callable[[Accept], Awaitable[None]] | None = None,
     task_status: trio.TaskStatus[list[tuple[str, int]]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serves until `shutdown`, then finishes the requests in flight and returns, after about `config.grace_s` at most.
@@ -127,6 +131,7 @@ async def serve(
     address cannot be bound.
 
     `proxied` yields connections from the node's own proxy, which is trusted to name the client of each request.
+    `accept_more` runs until the shutdown, for listeners that come and go.
     """
     config = config or ServeConfig()
     server = _Server(app, config, tls)
@@ -148,6 +153,8 @@ async def serve(
                     accepting.start_soon(_accept, server, listener, connections)
                 if proxied is not None:
                     accepting.start_soon(_accept_proxied, server, proxied, connections)
+                if accept_more is not None:
+                    accepting.start_soon(accept_more, partial(_accept, server, connections=connections))
                 task_status.started([(str(host), int(port)) for host, port in addresses])
                 await shutdown.wait()
                 accepting.cancel_scope.cancel()

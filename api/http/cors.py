@@ -31,13 +31,24 @@ def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str
     """
     if came_by_domain(scope):
         return frozenset()
-    scheme = "https" if scope["scheme"] in ("https", "wss") else "http"
-    return frozenset(format_origin(scheme, node) for node in state.nodes.values())
+    return frozenset(format_origin(_get_scheme(scope), node) for node in state.nodes.values())
 
 
-def format_origin(scheme: str, node: Node) -> str:
-    """Return the URL of a node's API."""
-    address = node.facts.address
+def is_member_origin(origin: str, state: State, scope: Mapping[str, Any]) -> bool:
+    """Return whether `origin` is in `list_member_origins`, or is a node's API at a floating address."""
+    if came_by_domain(scope):
+        return False
+    scheme, addresses = _get_scheme(scope), (None, *state.addresses)
+    return any(origin == format_origin(scheme, node, at) for node in state.nodes.values() for at in addresses)
+
+
+def _get_scheme(scope: Mapping[str, Any]) -> str:
+    return "https" if scope["scheme"] in ("https", "wss") else "http"
+
+
+def format_origin(scheme: str, node: Node, address: str | None = None) -> str:
+    """Return the URL of a node's API, by default at its own address."""
+    address = address or node.facts.address
     return f"{scheme}://{f'[{address}]' if ':' in address else address}:{node.facts.api_port}"
 
 

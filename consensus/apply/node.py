@@ -53,8 +53,15 @@ def _too_old(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOutcome | None:
     )
 
 
+def _refuse_floating(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
+    """Refuse a node at a floating address: calls for that node would reach whichever holds it."""
+    if facts.address not in draft.state.addresses:
+        return None
+    return conflict(f"{facts.address} is a floating address; set --advertise to the machine's own address")
+
+
 def add(draft: Draft, command: AddNode) -> AnyOutcome:
-    refusal = _too_old(draft, command.node_id, command.facts)
+    refusal = _too_old(draft, command.node_id, command.facts) or _refuse_floating(draft, command.facts)
     if refusal is not None:
         return refusal
     known = draft.state.nodes.get(command.node_id)
@@ -102,7 +109,7 @@ def start(draft: Draft, command: StartNode) -> AnyOutcome:
         return not_found("node", command.node_id)
     if node.status is NodeStatus.LEFT:
         return conflict(f"node {node.id!r} has left the cluster; join it again with a token")
-    refusal = _too_old(draft, node.id, command.facts)
+    refusal = _too_old(draft, node.id, command.facts) or _refuse_floating(draft, command.facts)
     if refusal is not None:
         return refusal
     started = replace(node, boot_id=command.boot_id, facts=command.facts, overlay=None, taken_ports=(), host_paths={})

@@ -54,14 +54,16 @@ class Installer:
     def script(self, scheme: str, host: str) -> bytes:
         """The install script for a machine that reaches this node as `host`, which may have a port."""
         name = re.sub(r":\d+$", "", host)
+        if name.strip("[]") in self._fsm.state.addresses:
+            # The peer port need not be open there, and the address may move in the middle of a join.
+            name = _bracket(self._facts.address)
         cluster = self._fsm.state.cluster
         ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
         return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
 
     def script_for_own_address(self) -> bytes:
         """Return the install script for a machine that reaches this node at the address that other nodes use."""
-        address = self._facts.address
-        host = f"[{address}]" if ":" in address else address
+        host = _bracket(self._facts.address)
         return self.script("https" if self._speaks_tls else "http", f"{host}:{self._facts.api_port}")
 
     async def program(self, nonce: str) -> Program:
@@ -73,6 +75,10 @@ class Installer:
         proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._fsm.state)]
         size = os.fstat(file.fileno()).st_size
         return Program(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _pieces(file, size))
+
+
+def _bracket(address: str) -> str:
+    return f"[{address}]" if ":" in address else address
 
 
 def secret_hashes(state: State) -> list[str]:

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 from api import deps as api_deps
 from api.app import create_app
 from api.http.hypercorn_fixes.connection import Tls
-from api.serve import ServeConfig, serve
+from api.serve import Accept, ServeConfig, serve
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
+from runtime.addresses.listeners import AddressChanges
+from runtime.network.tcp_port import listen_tcp
 from runtime.registry.door import Door
 from runtime.supervision.containment import contain
 from runtime.supervision.restarts import StartSignal
@@ -29,6 +31,7 @@ class ApiServer:
         certificates: None if the port speaks no TLS.
         door: the registry on loopback, which asks the API who its users are.
         proxied: the connections of this node's proxy, for the domain of the API.
+        floating: the floating addresses, at which the API answers, too.
     """
 
     def __init__(
@@ -38,6 +41,7 @@ class ApiServer:
         certificates: ApiCertificates | None,
         door: Door,
         proxied: AsyncIterable[trio.SocketStream],
+        floating: AddressChanges,
     ) -> None:
         self._config = config
         if certificates is not None:
@@ -47,6 +51,7 @@ class ApiServer:
         self._certificates = certificates
         self._door = door
         self._proxied = proxied
+        self._floating = floating
         self._tls = None if certificates is None else Tls(context=certificates.context, also_plain=config.answers_plain)
         self.shutdown = trio.Event()
         self._running = trio.Lock()
@@ -70,8 +75,17 @@ class ApiServer:
                 config=ServeConfig(grace_s=GRACE_S),
                 tls=self._tls,
                 proxied=self._proxied,
+                accept_more=self._accept_at_floating,
                 task_status=StartSignal(started),
             )
+
+    async def _accept_at_floating(self, accept: Accept) -> None:
+        async def accept_at(address: str) -> None:
+            (listener,) = await listen_tcp(address, self._config.api_port)
+            await accept(listener)
+
+        bind = self._config.bind
+        await self._floating.serve_uncovered(("0.0.0.0", "::") if bind == "::" else (bind,), accept_at)
 
     async def wait_ended(self) -> None:
         """Return when the last request is over, after `shutdown`."""

@@ -18,6 +18,7 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
+from runtime.addresses.listeners import AddressChanges
 from runtime.supervision.supervisor import Part
 
 log = structlog.get_logger()
@@ -110,12 +111,15 @@ class ApiCertificates:
     """The certificates of the API's port.
 
     The node has one of the cluster's CA, which it renews in time. With `tls_cert`, only clients that pin the CA get it.
+    It names the floating addresses, so a client that trusts the CA is served by whichever node holds one.
     """
 
     def __init__(self, config: DaemonConfig, identity: Identity, fsm: StateMachine, member_keys: MemberKeys) -> None:
         folder = config.data_dir / "api-tls"
         self._files = CertificateFiles(folder / "certificate.pem", folder / "key.pem")
-        self._names = certificate.names_of(identity.node_id, [config.advertise, config.bind])
+        self._node_id = identity.node_id
+        self._own_addresses = config.advertise, config.bind
+        self._floating = AddressChanges(fsm)
         self._ca_pem = identity.ca_pems[0]
         self._fsm = fsm
         self._member_keys = member_keys
@@ -164,21 +168,25 @@ class ApiCertificates:
 
     async def _keep_own(self) -> None:
         while True:
+            changed = self._floating.watch()
             await self._renew()
-            await trio.sleep(OWN_LOOK_S)
+            with trio.move_on_after(OWN_LOOK_S):
+                await changed.wait()
 
     async def _renew(self) -> None:
         """Return when the node has a valid certificate. A new one needs the CA's key, from this node's replica."""
-        if not await trio.to_thread.run_sync(self._is_good):
+        names = certificate.names_of(self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)])
+        if not await trio.to_thread.run_sync(self._is_good, names):
             while (cluster := self._fsm.state.cluster) is None:
                 await self._fsm.watch.wait_past(self._fsm.watch.index)
-            await trio.to_thread.run_sync(self._write, cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed)
+            ca_pem = cluster.ca_certificate_pem.decode()
+            await trio.to_thread.run_sync(self._write, ca_pem, cluster.ca_key_sealed, names)
         await trio.to_thread.run_sync(self._own.load)
         self._has_own.set()
 
-    def _is_good(self) -> bool:
-        return certificate.still_good(self._files, self._ca_pem, self._names, now=certificate.utc_now())
+    def _is_good(self, names: tuple[str, ...]) -> bool:
+        return certificate.still_good(self._files, self._ca_pem, names, now=certificate.utc_now())
 
-    def _write(self, ca_pem: str, sealed_key: bytes) -> None:
+    def _write(self, ca_pem: str, sealed_key: bytes, names: tuple[str, ...]) -> None:
         ca = ClusterCA.unseal(ca_pem, sealed_key, *self._member_keys.all)
-        certificate.write(self._files, ca, self._names, now=certificate.utc_now())
+        certificate.write(self._files, ca, names, now=certificate.utc_now())

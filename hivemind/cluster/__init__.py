@@ -2,7 +2,7 @@
 
 addresses.py          where each node's peer channel is; known_peers.py: the addresses kept on disk for a restart
 gossip_meta.py        what a daemon tells about itself by gossip; gossip_exchange.py: gossip's streams to one member
-dead_nodes.py         the nodes that gossip holds dead
+dead_nodes.py         the nodes that gossip holds dead; silent_nodes.py: those that get no traffic before a verdict
 traffic_replica.py    the replica with this node's own observations, by which it directs traffic without a leader
 view.py               leader, voters and members, for the API
 forwarding.py         proposals on their way to the leader

@@ -2,11 +2,13 @@
 
 A node that starts containers without a leader cannot report them. Its replica still has their addresses from before,
 which other containers may have now, and it counts the replicas on machines that are switched off as running.
+Later, only the nodes of `silent_nodes` make the two differ.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Set
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Set
+from contextlib import contextmanager
 
 import trio
 from msgspec.structs import replace
@@ -17,6 +19,7 @@ from consensus.log.entry import CommandId
 from consensus.model.task import Health
 from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
+from hivemind.cluster.silent_nodes import SilentNodes
 
 LOOK_S = 0.25
 
@@ -32,9 +35,11 @@ def with_observations(state: State, node_id: str, reports: Mapping[str, TaskRepo
         task = state.tasks.get(task_id)
         if task is not None and task.node_id == node_id and report.status.follows(task.status):
             draft.put_task(replace(task, status=report.status, containers=report.containers))
-    near = (task for node in heard for task in draft.state.list_node_tasks(node))
-    for app in {task.app for task in near if draft.state.takes_traffic(task)}:
-        for task in draft.state.list_app_tasks(app):
+    for app in {task.app for node in state.nodes if node not in heard for task in state.list_node_tasks(node)}:
+        tasks = list(draft.state.list_app_tasks(app))
+        if not any(task.node_id in heard and draft.state.takes_traffic(task) for task in tasks):
+            continue
+        for task in tasks:
             if task.node_id not in heard and task.status.ip_address is not None:
                 draft.put_task(replace(task, status=replace(task.status, health=Health.UNREADY)))
     return draft.state
@@ -48,6 +53,7 @@ class TrafficReplica(StateMachine):
     Args:
         unreported: returns the reports about this node's tasks that the cluster has not accepted yet, by task id.
         heard: returns the ids of the nodes that gossip holds alive.
+        silent: the nodes whose replicas are left out after this node has found its first leader.
         caught_up: returns once `replica` has caught up with a leader.
         alone_after_s: how long after its start a node without a leader begins to start containers.
     """
@@ -59,6 +65,7 @@ class TrafficReplica(StateMachine):
         *,
         unreported: Callable[[], Mapping[str, TaskReport]],
         heard: Callable[[], Set[str]],
+        silent: SilentNodes,
         caught_up: Callable[[], Awaitable[None]],
         alone_after_s: float,
     ) -> None:
@@ -67,6 +74,7 @@ class TrafficReplica(StateMachine):
         self._node_id = node_id
         self._unreported = unreported
         self._heard = heard
+        self._silent = silent
         self._caught_up = caught_up
         self._alone_after_s = alone_after_s
         self._is_observing = False
@@ -93,6 +101,14 @@ class TrafficReplica(StateMachine):
             self._notify_written(rows)
 
     async def run(self) -> None:
+        """Run until cancelled."""
+        await self._observe_start()
+        while True:
+            await self._silent.wait_any()
+            with self._observing():
+                await self._avoid_silent()
+
+    async def _observe_start(self) -> None:
         """Add this node's observations from `alone_after_s` on, until a leader has accepted its reports."""
         with trio.move_on_after(self._alone_after_s):
             await self._caught_up()
@@ -103,11 +119,16 @@ class TrafficReplica(StateMachine):
             await self._caught_up()
             has_leader.set()
 
-        self._is_observing = True
-        try:
+        with self._observing():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(wait_for_leader)
                 await self._observe_until(has_leader)
+
+    @contextmanager
+    def _observing(self) -> Iterator[None]:
+        self._is_observing = True
+        try:
+            yield
         finally:
             self._is_observing = False
             self._publish(self._replica.state)
@@ -121,6 +142,15 @@ class TrafficReplica(StateMachine):
             if (now := (self._replica.index, reports, heard)) != seen:
                 seen = now
                 self._publish(with_observations(state, self._node_id, reports, heard))
+            await trio.sleep(LOOK_S)
+
+    async def _avoid_silent(self) -> None:
+        seen = None
+        while silent := self._silent.find():
+            state = self._replica.state
+            if (now := (self._replica.index, silent)) != seen:
+                seen = now
+                self._publish(with_observations(state, self._node_id, {}, set(state.nodes) - silent))
             await trio.sleep(LOOK_S)
 
     def _publish(self, state: State) -> None:

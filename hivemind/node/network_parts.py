@@ -9,6 +9,7 @@ from consensus.commands import TaskReport
 from consensus.model.network import OverlayMode
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.dead_nodes import DeadNodes
+from hivemind.cluster.silent_nodes import SilentNodes
 from hivemind.cluster.traffic_replica import TrafficReplica
 from hivemind.node.container_network import ContainerNetwork, ProbeTargets
 from hivemind.node.core import NodeCore
@@ -40,7 +41,8 @@ from runtime.supervision.supervisor import Part
 class NetworkParts:
     """`container_network` and `overlay` are None on a node that takes no part in the overlay.
 
-    `unreported` returns the statuses of this node's tasks that the cluster does not have yet.
+    `unreported` returns the statuses of this node's tasks that the cluster does not have yet. `members_changed`
+    returns at the next change of a member in gossip.
     """
 
     def __init__(
@@ -51,6 +53,7 @@ class NetworkParts:
         caught_up: Callable[[], Awaitable[None]],
         *,
         unreported: Callable[[], Mapping[str, TaskReport]],
+        members_changed: Callable[[], Awaitable[None]],
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         self.traffic = traffic = TrafficReplica(
@@ -58,6 +61,9 @@ class NetworkParts:
             node_id,
             unreported=unreported,
             heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
+            silent=SilentNodes(
+                fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s
+            ),
             caught_up=caught_up,
             alone_after_s=config.offline_start_after_s,
         )

@@ -36,6 +36,7 @@ from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from membership import Membership
+from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
 from runtime.gateway.client import ContainerGateway
 from runtime.supervision.supervisor import Part
@@ -59,7 +60,12 @@ class Parts:
         tracing = Tracing(core, secrets)
 
         self.network: NetworkParts = NetworkParts(
-            core, membership, conditions, caught_up, unreported=lambda: self.containers.agent.unreported
+            core,
+            membership,
+            conditions,
+            caught_up,
+            unreported=lambda: self.containers.agent.unreported,
+            members_changed=cluster.members.changed,
         )
         self.certificates = CertificateParts(core, keys.data_keys, keys.member_keys, secrets)
         self.images: ImageParts = ImageParts(
@@ -103,7 +109,9 @@ class Parts:
             urls=urls,
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
-        self.api = ApiServer(config, deps, tls, self.images.registry, self.proxy.api_connections)
+        self.api = ApiServer(
+            config, deps, tls, self.images.registry, self.proxy.api_connections, AddressChanges(core.fsm)
+        )
 
     def list_parts(self) -> list[Part]:
         """Return the parts that start before the API, in order."""

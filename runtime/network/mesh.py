@@ -25,11 +25,20 @@ from consensus.model.published_port import PublishedPort
 from consensus.replica.state_machine import StateMachine
 from consensus.steps import Steps
 from consensus.store.state import State
+from runtime.addresses.listeners import AddressChanges, list_uncovered
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dial import SERVICE, Dialer, MeshServer
-from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort, first_port, port_number
+from runtime.network.frontends import (
+    Frontend,
+    PortGroup,
+    ServiceAddress,
+    SinglePort,
+    first_port,
+    port_address,
+    port_number,
+)
 from runtime.network.group_proxy import GroupProxy
 from runtime.network.group_sockets import open_socket
 from runtime.network.host_ports import ephemeral_ports
@@ -109,6 +118,8 @@ class Mesh:
         self._fsm = fsm
         self._config = config or MeshConfig()
         self._is_everywhere = ipaddress.ip_address(self._config.bind_address).is_unspecified
+        self._floating = AddressChanges(fsm)
+        self._uncovered: tuple[str, ...] = ()
         self._rng = rng
         self._local_overlay = local_overlay
         self._overlay: LocalOverlay | None = None
@@ -206,6 +217,9 @@ class Mesh:
                 self._close([port for port in self._listeners if not isinstance(port, PublishedPort) or port.address])
             self._overlay = overlay
             changed |= self._table.routes.keys()
+        if (uncovered := list_uncovered(state, (self._config.bind_address,))) != self._uncovered:
+            self._uncovered = uncovered
+            changed |= self._table.routes.keys()
         if groups := [frontend for frontend in changed if isinstance(frontend, PortGroup)]:
             self._update_groups(groups, nursery)
         for frontend in changed:
@@ -269,14 +283,14 @@ class Mesh:
     def _needs_proxy(self, frontend: Frontend, route: Route) -> bool:
         """Published ports are always opened: the kernel redirects what it can balance before it reaches the socket.
 
-        A daemon that listens on a single address publishes no port at another one. The listener of a group is its one
-        socket at the gateway, to which the kernel redirects all its ports.
+        A daemon that listens on a single address publishes no port at another one, except at a floating address. The
+        listener of a group is its one socket at the gateway, to which the kernel redirects all its ports.
         """
         if isinstance(frontend, PortGroup):
             is_proxied = self._overlay is not None and not kernel_can_balance(route, self._overlay)
             return is_proxied and is_redirected(frontend) and self._needs_proxy(frontend.first, route)
         if isinstance(frontend, PublishedPort):
-            return self._is_everywhere or frontend.address in ("", self._config.bind_address)
+            return self._is_everywhere or frontend.address in ("", self._config.bind_address, *self._uncovered)
         return self._overlay is not None and not kernel_can_balance(route, self._overlay)
 
     async def _keep_open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
@@ -322,8 +336,13 @@ class Mesh:
         else:
             sockets = await bind_udp(*self._bind_address(frontend))
         udp = self._udp(frontend, listener.balancer)
+
+        async def serve_at(address: str) -> None:
+            await _run_all(partial(udp.serve, each) for each in await bind_udp(address, port_number(frontend)))
+
         with self._opened(frontend, sockets[0].getsockname()[1]):
-            await _run_all(partial(udp.serve, each) for each in sockets)
+            more = self._list_floating_tasks(frontend, serve_at)
+            await _run_all([*(partial(udp.serve, each) for each in sockets), *more])
 
     async def _serve_tcp(self, frontend: SinglePort, listener: _Listener, nursery: trio.Nursery) -> None:
         with ExitStack() as opened:
@@ -335,8 +354,22 @@ class Mesh:
                 gateway = opened.enter_context(trio.socket.from_stdlib_socket(self._open_at_gateway(frontend)))
                 listeners.insert(0, trio.SocketListener(gateway))
             tcp = self._tcp(frontend, listener.balancer)
+
+            async def serve_at(address: str) -> None:
+                (floating,) = await listen_tcp(address, port_number(frontend))
+                await tcp.serve(floating, nursery)
+
             with self._opened(frontend, listeners[0].socket.getsockname()[1]):
-                await _run_all(partial(tcp.serve, each, nursery) for each in listeners)
+                more = self._list_floating_tasks(frontend, serve_at)
+                await _run_all([*(partial(tcp.serve, each, nursery) for each in listeners), *more])
+
+    def _list_floating_tasks(
+        self, frontend: SinglePort, serve_at: Callable[[str], Awaitable[None]]
+    ) -> list[Callable[[], Awaitable[None]]]:
+        """The task that opens a port of all addresses at the floating ones, if the daemon listens at a single one."""
+        if self._is_everywhere or port_address(frontend):
+            return []
+        return [partial(self._floating.serve_uncovered, (self._config.bind_address,), serve_at)]
 
     def _open_at_gateway(self, frontend: Frontend) -> socket.socket:
         """A socket at any port of the gateway address, if possible at one that no group publishes. Raises OSError."""

@@ -10,7 +10,17 @@ from consensus.store.state import State
 from runtime.network.routes import Frontend, Route, ServiceRouter
 from runtime.supervision.containment import Units
 
-_INPUT_TABLES = ("tasks", "apps", "services", "nodes", "deployments", "network_policies", "tenants", "cluster")
+_INPUT_TABLES = (
+    "tasks",
+    "apps",
+    "services",
+    "nodes",
+    "deployments",
+    "network_policies",
+    "tenants",
+    "cluster",
+    "addresses",
+)
 
 
 def affects_routes(before: State, after: State) -> bool:

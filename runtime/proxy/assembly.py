@@ -73,6 +73,7 @@ def assemble(
     overlay: LocalOverlay | None,
     bundles: Mapping[str, PemBundle],
     refused: Mapping[bytes, str],
+    floating: tuple[str, ...] = (),
 ) -> Assembled:
     """Make the proxy's configuration and collect its certificates.
 
@@ -81,6 +82,7 @@ def assemble(
         overlay: this node's part of it, if it takes part.
         bundles: the issued certificates, by their keys in the state.
         refused: why HAProxy has refused targets, by their digests. They are left out.
+        floating: the floating addresses at which the proxy listens besides those of `node`.
     """
     served, certificates = _certificates(state, targets, bundles)
     access = {target.name: _access(node, target) for target in targets if target.route.basic_auth is not None}
@@ -102,6 +104,7 @@ def assemble(
         targets,
         listening=Listening(
             addresses=node.addresses,
+            floating=floating,
             http_port=settings.http_port if settings.http_port in opened else None,
             https_port=settings.https_port if settings.https_port in opened else None,
             public_https_port=settings.https_port,

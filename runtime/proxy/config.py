@@ -72,12 +72,14 @@ class Listening(Struct, frozen=True, kw_only=True):
 
     Attributes:
         addresses: of this node; `0.0.0.0` and `::` for all of the two versions of IP.
+        floating: further addresses, which this machine need not have.
         http_port, https_port: None where the port cannot be opened.
         public_https_port: to which clients of plain HTTP are redirected.
         trusted_proxies: the ranges of proxies before this one, whose headers name the client.
     """
 
     addresses: tuple[str, ...]
+    floating: tuple[str, ...] = ()
     http_port: int | None = 80
     https_port: int | None = 443
     public_https_port: int = 443
@@ -370,8 +372,9 @@ def _frontend(
     # Clients name no server whose address they use. They get the first certificate of the list.
     strict = "" if has_addresses else " strict-sni"
     tls = f" ssl crt-list {folder}/certificates.list{strict} alpn h2,http/1.1" if is_https else ""
-    for address in listening.addresses:
-        yield f"bind [{address}]:{port} v6only{tls}" if ":" in address else f"bind {address}:{port}{tls}"
+    for address in (*listening.addresses, *listening.floating):
+        options = f" transparent{tls}" if address in listening.floating else tls
+        yield f"bind [{address}]:{port} v6only{options}" if ":" in address else f"bind {address}:{port}{options}"
     yield "log stdout len 8192 format raw local0 info"
     yield f"log-format {quoted(_LOG)}"
     if is_https:

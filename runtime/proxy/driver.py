@@ -27,6 +27,7 @@ from consensus.model.setting import section_of
 from consensus.queries.domains import get_api_domain
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from runtime.addresses.listeners import list_uncovered
 from runtime.backoff import Backoff
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import Dialer
@@ -39,7 +40,7 @@ from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_progr
 from runtime.proxy.live import LiveServers
 from runtime.proxy.old_workers import OldWorkers
 from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable, api_target
-from runtime.proxy.ports import addresses_of, check_free
+from runtime.proxy.ports import addresses_of, check_free, check_shareable
 from runtime.proxy.refusals import find_refused, report
 from runtime.proxy.relays import Handler, Relays
 from runtime.proxy.workers import count_requests
@@ -254,7 +255,7 @@ class ProxyDriver:
             changed |= overlay != self._overlay
         # Policies name other containers, whose addresses may differ.
         changed |= bool(state.network_policies) and differ("tasks")
-        return changed or differ("network_policies", "secrets", "certificates", "settings", "tenants")
+        return changed or differ("network_policies", "secrets", "certificates", "settings", "tenants", "addresses")
 
     def _forget(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
@@ -302,6 +303,7 @@ class ProxyDriver:
         folder = await trio.to_thread.run_sync(self._folder.open)
         settings = section_of(state.settings, DomainSettings)
         opened, problems = await self._ports_to_open(settings)
+        floating = self._list_floating(state, opened, problems)
         bundles, overlay = await self._certificates.current(), self._overlay
 
         def assemble_some(some: Sequence[RouteTarget]) -> Assembled:
@@ -314,6 +316,7 @@ class ProxyDriver:
                 overlay=overlay,
                 bundles=bundles,
                 refused=self._refused,
+                floating=floating,
             )
 
         assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
@@ -371,6 +374,20 @@ class ProxyDriver:
             self._forget()
             raise ProxyError("; ".join(problems))
         return frozenset(opened), problems
+
+    def _list_floating(self, state: State, ports: Set[int], problems: list[str]) -> tuple[str, ...]:
+        """Return the floating addresses that need sockets of their own. Those that are taken add to `problems`."""
+        usable = []
+        for address in list_uncovered(state, self._node.addresses):
+            try:
+                for port in sorted(ports):
+                    check_shareable(address, port)
+            except OSError as error:
+                reason = os.strerror(error.errno or 0).lower()
+                problems.append(f"port {port} cannot be opened for domains at {address}: {reason}")
+            else:
+                usable.append(address)
+        return tuple(usable)
 
     async def _apply(self, config: Config, certificates: Mapping[str, str]) -> None:
         """Change the running proxy, or reload it: again only after a pause, for which `_again_at_s` is set."""

@@ -6,6 +6,8 @@ import socket
 from collections.abc import Iterable
 from pathlib import Path
 
+from runtime.network.tcp_port import IP_FREEBIND
+
 _ALL = ("0.0.0.0", "::")
 _IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 
@@ -27,3 +29,13 @@ def check_free(addresses: Iterable[str], port: int) -> None:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             probe.bind((address, port))
             probe.listen(1)
+
+
+def check_shareable(address: str, port: int) -> None:
+    """Raises OSError unless HAProxy can open the port at a floating address, which it may have open already."""
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
+        for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):
+            probe.setsockopt(socket.SOL_SOCKET, option, 1)
+        probe.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+        # It does not listen, because it would take a share of HAProxy's clients.
+        probe.bind((address, port))

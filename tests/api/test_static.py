@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from api.app import create_app
 from api.deps import StaticFile
+from consensus.commands import CreateAddress
+from consensus.model.address import FloatingAddress
 
 
 async def test_static_files_need_no_login_and_do_not_count_against_the_rate_limit(make_world: Any) -> None:
@@ -67,3 +69,15 @@ async def test_pages_of_other_nodes_may_use_the_api(make_world: Any) -> None:
     origin = f"http://{node.facts.address}:{node.facts.api_port}"
     answer = await world.app.test_client().get("/api/health", headers={"Origin": origin})
     assert answer.headers["Access-Control-Allow-Origin"] == origin
+
+
+async def test_a_page_from_a_floating_address_may_go_on_at_any_node(make_world: Any) -> None:
+    world = make_world()
+    await world.found()
+    await world.deps.proposer.propose(CreateAddress(FloatingAddress(address="2001:db8::50")))
+    (node, *_) = world.fsm.state.nodes.values()
+    port = node.facts.api_port
+    origins = {f"[2001:db8::50]:{port}": True, f"[2001:db8::51]:{port}": False, "[2001:db8::50]:8080": False}
+    for place, is_allowed in origins.items():
+        answer = await world.app.test_client().get("/api/health", headers={"Origin": f"http://{place}"})
+        assert ("Access-Control-Allow-Origin" in answer.headers) is is_allowed, place

@@ -6,10 +6,15 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.model.address import FloatingAddress
+from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from hivemind.cluster.gossip_meta import GossipMeta, Intent, pack
+from hivemind.cluster.silent_nodes import SilentNodes
 from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
+from membership import Member, MemberState
 from tests.consensus.making import Feed, facts, spec
 
 RUNNING = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY)
@@ -47,8 +52,32 @@ def test_replicas_on_silent_nodes_get_traffic_only_if_there_are_no_others() -> N
     assert endpoints(with_observations(feed.state, "a", reports, {"a", "b"})) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
 
 
-def mirrored(fsm: StateMachine, reports: dict[str, c.TaskReport], has_leader: trio.Event) -> TrafficReplica:
-    return TrafficReplica(fsm, "a", unreported=lambda: reports, heard=set, caught_up=has_leader.wait, alone_after_s=60)
+class Gossip:
+    """What node a knows about node b."""
+
+    def __init__(self) -> None:
+        self.members: dict[str, Member] = {}
+        self._changed = trio.Event()
+
+    async def changed(self) -> None:
+        await self._changed.wait()
+
+    async def tell(self, state: MemberState, intent: Intent = Intent.NONE) -> None:
+        meta, now_s = pack(GossipMeta(boot_id="1", intent=intent)), trio.current_time()
+        self.members["b"] = Member("b", "10.9.0.2", 7946, 1, state, meta, 1, now_s)
+        self._changed.set()
+        self._changed = trio.Event()
+        await trio.sleep(2 * LOOK_S)
+
+
+def mirrored(
+    fsm: StateMachine, reports: dict[str, c.TaskReport], has_leader: trio.Event, gossip: Gossip | None = None
+) -> TrafficReplica:
+    known = gossip or Gossip()
+    silent = SilentNodes(fsm, lambda: known.members, known.changed, restart_grace_s=60)
+    return TrafficReplica(
+        fsm, "a", unreported=lambda: reports, heard=set, silent=silent, caught_up=has_leader.wait, alone_after_s=60
+    )
 
 
 async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
@@ -56,7 +85,8 @@ async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
     traffic = mirrored(feed.fsm, reports, has_leader)
     traffic.on_touch(touched.update)
     has_leader.set()
-    await traffic.run()
+    nursery.start_soon(traffic.run)
+    await trio.sleep(120)
     running(feed, "new", a="10.0.1.3")
     assert (traffic.state is feed.state, traffic.watch.index, touched) == (True, feed.fsm.index, {"new"})
 
@@ -77,3 +107,52 @@ async def test_observations_count_until_the_leader_has_them(autojump_clock, nurs
     index = traffic.watch.index
     running(feed, "new", a="10.0.1.3")
     assert (traffic.state is feed.state, traffic.watch.index > index) == (True, True)
+
+
+ALL, WITHOUT_B = {"10.0.1.2", "10.0.2.2", "10.0.2.3"}, {"10.0.1.2", "10.0.2.3"}
+
+
+async def start_watching(nursery: trio.Nursery, *, floats: bool = True) -> tuple[Feed, Gossip, TrafficReplica]:
+    (feed, _), gossip, has_leader = two_nodes(), Gossip(), trio.Event()
+    if floats:
+        feed.accepted(c.CreateAddress(FloatingAddress(address="192.168.1.50")))
+    has_leader.set()
+    traffic = mirrored(feed.fsm, {}, has_leader, gossip)
+    nursery.start_soon(traffic.run)
+    await gossip.tell(MemberState.ALIVE)
+    return feed, gossip, traffic
+
+
+async def test_a_suspected_node_gets_no_traffic_until_it_is_heard_again(autojump_clock, nursery) -> None:
+    feed, gossip, traffic = await start_watching(nursery)
+    for state in (MemberState.SUSPECT, MemberState.DEAD):
+        await gossip.tell(state)
+        assert endpoints(traffic.state) == WITHOUT_B
+    running(feed, "new", a="10.0.1.3")
+    await trio.sleep(2 * LOOK_S)
+    assert endpoints(traffic.state) == {*WITHOUT_B, "10.0.1.3"}
+    await gossip.tell(MemberState.ALIVE)
+    assert traffic.state is feed.state
+
+
+async def test_the_verdict_of_a_leader_ends_the_observation(autojump_clock, nursery) -> None:
+    feed, gossip, traffic = await start_watching(nursery)
+    await gossip.tell(MemberState.SUSPECT)
+    feed.accepted(c.SetNodeStatus(node_id="b", expected=NodeStatus.READY, status=NodeStatus.LOST))
+    await trio.sleep(2 * LOOK_S)
+    assert traffic.state is feed.state
+
+
+async def test_a_restarting_daemon_keeps_its_traffic_for_the_grace(autojump_clock, nursery) -> None:
+    _, gossip, traffic = await start_watching(nursery)
+    await gossip.tell(MemberState.DEAD, Intent.RESTARTING)
+    await trio.sleep(58)
+    assert endpoints(traffic.state) == ALL
+    await trio.sleep(3)
+    assert endpoints(traffic.state) == WITHOUT_B
+
+
+async def test_without_a_floating_address_only_the_leader_decides(autojump_clock, nursery) -> None:
+    feed, gossip, traffic = await start_watching(nursery, floats=False)
+    await gossip.tell(MemberState.DEAD)
+    assert traffic.state is feed.state

@@ -1,0 +1,82 @@
+"""Lets a server that listens at some addresses of its machine answer at the floating addresses, too.
+
+Every node listens at them all the time, so the one that takes an address over answers at once, also without a quorum.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Awaitable, Callable, Collection
+
+import structlog
+import trio
+
+from consensus.replica.state_machine import StateMachine, Written
+from consensus.store.state import State
+from runtime.backoff import Backoff
+
+log = structlog.get_logger()
+
+
+def list_uncovered(state: State, listening: Collection[str]) -> tuple[str, ...]:
+    """Return the floating addresses that sockets at the addresses `listening` do not answer.
+
+    ``0.0.0.0`` and ``::`` each cover one version of IP. A server that listens only on loopback stays private.
+    """
+    if not state.addresses:
+        return ()
+    own = [ipaddress.ip_address(each) for each in listening]
+    if all(each.is_loopback for each in own):
+        return ()
+    versions = {each.version for each in own if each.is_unspecified}
+    return tuple(sorted(key for key in state.addresses if ipaddress.ip_address(key).version not in versions))
+
+
+class AddressChanges:
+    """Wakes tasks when the table of floating addresses changes, and at no other entry of the log."""
+
+    def __init__(self, fsm: StateMachine) -> None:
+        self._fsm = fsm
+        self._seen = fsm.state.addresses
+        self._changed = trio.Event()
+        fsm.on_write(self._compare)
+
+    def _compare(self, _: Written | None) -> None:
+        if self._fsm.state.addresses is not self._seen:
+            self._seen = self._fsm.state.addresses
+            self._changed.set()
+            self._changed = trio.Event()
+
+    def watch(self) -> trio.Event:
+        """Return an event that is set at the next change."""
+        return self._changed
+
+    async def serve_uncovered(self, listening: Collection[str], serve: Callable[[str], Awaitable[None]]) -> None:
+        """Keep `serve(address)` running for each address of `list_uncovered`, until cancelled.
+
+        After an OSError, such as a port that another program holds at that address, it is logged and called again.
+        """
+        scopes: dict[str, trio.CancelScope] = {}
+        async with trio.open_nursery() as nursery:
+            while True:
+                changed, wanted = self.watch(), list_uncovered(self._fsm.state, listening)
+                for address in scopes.keys() - wanted:
+                    scopes.pop(address).cancel()
+                for address in wanted:
+                    if address not in scopes:
+                        scopes[address] = trio.CancelScope()
+                        nursery.start_soon(_keep_serving, address, serve, scopes[address])
+                await changed.wait()
+
+
+async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]], scope: trio.CancelScope) -> None:
+    backoff, reason = Backoff(first_s=0.5, last_s=30.0), ""
+    with scope:
+        while True:
+            try:
+                await serve(address)
+            except OSError as error:
+                if reason != str(error):
+                    reason = str(error)
+                    log.warning("floating_port_not_open", address=address, reason=reason)
+            await trio.sleep(backoff.next_s())

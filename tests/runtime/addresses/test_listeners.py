@@ -1,0 +1,87 @@
+"""Sockets at floating addresses. None of the addresses is put on an interface, and no packet is sent."""
+
+from __future__ import annotations
+
+import errno
+import socket
+
+import pytest
+import trio
+
+from consensus import commands as c
+from consensus.model.address import FloatingAddress
+from runtime.addresses.listeners import AddressChanges, list_uncovered
+from runtime.network.group_sockets import open_socket
+from runtime.proxy.ports import check_shareable
+from tests.consensus.making import Feed, facts
+
+FOUR, SIX = "192.0.2.50", "2001:db8::50"
+
+
+def with_addresses(*addresses: str) -> Feed:
+    feed = Feed()
+    for address in addresses:
+        feed.accepted(c.CreateAddress(FloatingAddress(address=address)))
+    return feed
+
+
+@pytest.mark.parametrize(
+    ("listening", "expected"),
+    [
+        (["0.0.0.0", "::"], ()),
+        (["0.0.0.0"], (SIX,)),
+        (["192.0.2.7"], (FOUR, SIX)),
+        (["2001:db8::7"], (FOUR, SIX)),
+        (["127.0.0.2"], ()),
+        (["::1"], ()),
+    ],
+)
+def test_only_addresses_that_no_socket_answers_get_one(listening: list[str], expected: tuple[str, ...]) -> None:
+    assert list_uncovered(with_addresses(FOUR, SIX).state, listening) == expected
+
+
+async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock, nursery) -> None:
+    feed, served, taken = with_addresses(FOUR), set(), {SIX}
+
+    async def serve(address: str) -> None:
+        if address in taken:
+            raise OSError(errno.EADDRINUSE, "in use")
+        served.add(address)
+        try:
+            await trio.sleep_forever()
+        finally:
+            served.remove(address)
+
+    nursery.start_soon(AddressChanges(feed.fsm).serve_uncovered, ["192.0.2.7"], serve)
+    await trio.sleep(1)
+    feed.accepted(c.CreateAddress(FloatingAddress(address=SIX)))
+    await trio.sleep(60)
+    assert served == {FOUR}
+    taken.clear()
+    feed.accepted(c.DeleteAddress(FOUR))
+    await trio.sleep(60)
+    assert served == {SIX}
+
+
+def test_other_entries_wake_nobody() -> None:
+    feed = with_addresses(FOUR)
+    changed = AddressChanges(feed.fsm).watch()
+    feed.accepted(c.AddNode(node_id="a", facts=facts(1)))
+    assert not changed.is_set()
+
+
+def test_the_proxy_shares_a_port_only_with_itself() -> None:
+    with open_socket(FOUR, 0, "tcp") as other:
+        port = other.getsockname()[1]
+        with pytest.raises(OSError, match="in use"):
+            check_shareable(FOUR, port)
+        other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        check_shareable(FOUR, port)
+
+
+def test_no_node_may_have_a_floating_address_as_its_own() -> None:
+    feed = with_addresses(facts(2).address)
+    feed.accepted(c.AddNode(node_id="a", facts=facts(1)))
+    for command in (c.AddNode(node_id="b", facts=facts(2)), c.StartNode(node_id="a", boot_id="1", facts=facts(2))):
+        assert "is a floating address" in feed(command).message
+    assert [node.facts.address for node in feed.state.nodes.values()] == [facts(1).address]
