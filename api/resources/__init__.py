@@ -1,5 +1,6 @@
 """How routes and nouns are declared, and how their rows are named and listed.
 
+address_survey.py   asks nodes which floating addresses they hold
 container_names.py  finds the container that a client means by a short name
 etags.py            ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``
 listing.py          filters, sorting, pagination and selection of fields, the same for the lists of all nouns

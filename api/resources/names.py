@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from itertools import chain
 
@@ -23,6 +23,7 @@ from api.auth.reach import Reach
 from api.http.errors import InvalidRequest, NotFound
 from api.resources.container_names import resolve_container_id
 from api.resources.subject import Subject
+from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_homes
 from consensus.store.names import AmbiguousName, parse_name_filter, resolve_typed_name
@@ -120,6 +121,10 @@ class Names(Struct, frozen=True):
                 return self.key(state, tables[variable], value)
             if variable == "container_id":
                 value = resolve_container_id(state, value, partial(self.find, state))
+            if variable == "address":
+                # An IPv6 address has many spellings. Other text names no row, and is not found.
+                with suppress(ValueError):
+                    value = parse_address(value)
             if place is not None and place.variable == variable:
                 self._require_id(state, place.table, value)
             return value

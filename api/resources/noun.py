@@ -9,11 +9,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, TypeVar
 
+import trio
 from msgspec import Struct
 
 from api.auth.access import Access, Need
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
+from api.resources.address_survey import AddressSurvey
 from api.resources.listing import Listing
 from api.resources.mirror_survey import MirrorSurvey
 from api.resources.names import get_read_need
@@ -43,13 +45,17 @@ class ReadContext:
         self.now_s = deps.now_s()
         self.deploy_watch_s = deps.deploy_watch_s
         self.mirrors = MirrorSurvey(self.state)
+        self.addresses = AddressSurvey(self.state)
         self._nodes = deps.nodes
 
     async def ask_nodes(self, timeout_s: float = math.inf) -> bool:
         """Fetch what the items so far have wanted from nodes. Return whether they must be made again."""
-        if not self.mirrors.is_wanted:
+        fetches = [survey.fetch for survey in (self.mirrors, self.addresses) if survey.is_wanted]
+        if not fetches:
             return False
-        await self.mirrors.fetch(self._nodes, self.members, timeout_s)
+        async with trio.open_nursery() as nursery:
+            for fetch in fetches:
+                nursery.start_soon(fetch, self._nodes, self.members, timeout_s)
         return True
 
     @cached_property

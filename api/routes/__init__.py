@@ -19,6 +19,7 @@ volume_copies.py     the copies of volumes on other nodes; volume_moves.py: move
 stored_dumps.py      loads a schedule's dumps in an app
 kept_copies.py       copies of volumes' data that are not in use
 domains.py           domains; certificates.py: their certificates
+addresses.py         floating addresses; address_checks.py: whether a new one is free
 secrets.py           secrets; config_files.py: config files
 namespaces.py        namespaces; tenants.py: the teams that they belong to
 network_policies.py  network policies; security_policies.py: which images may run

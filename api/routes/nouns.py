@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from api.resources.noun import Noun
 from api.routes import (
+    addresses,
     alert_receivers,
     alerts,
     app_requests,
@@ -88,6 +89,7 @@ MODULES = (
     config_files,
     certificates,
     domains,
+    addresses,
     namespaces,
     tenants,
     nodes,

@@ -1,5 +1,6 @@
 """The nouns as clients see them: frozen Structs that are made from the replicated state, a file per noun.
 
+address.py         floating addresses, with the nodes that hold them
 app.py             apps
 backup.py          backup schedules
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools

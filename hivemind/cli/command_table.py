@@ -67,6 +67,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "node": "commands.cluster.node:node",
         "cloud": "commands.cluster.cloud:cloud",
         "pool": "commands.cluster.pool:pool",
+        "address": "commands.network.address:address",
         "overlay": "commands.network.overlay:overlay",
         "cluster": "commands.cluster.cluster:cluster",
         "observability": "commands.monitoring.observability:observability",

@@ -19,6 +19,7 @@ from hivemind.cli.exits import Exit, ExitCodes, report
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
 """Verbs of one meaning. A group has at most one of a line, and the others mean it."""
 _NOUNS = {
+    "addresses": "address",
     "cj": "job",
     "cm": "config-file",
     "config": "config-file",
@@ -47,7 +48,7 @@ _NOUNS = {
     "sts": "app",
     "svc": "service",
 }
-"""kubectl's names for resources."""
+"""kubectl's names for resources, and irregular plurals."""
 _KUBECTL = ("get", "describe", "delete")
 """Verbs that come before the resource."""
 _TOOLS = {"docker": (), "docker-compose": ("compose",), "k3s": (), "kubectl": (), "nomad": (), "podman": ()}

@@ -44,6 +44,7 @@ from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
+from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
 from runtime.container_access import (
     ContainerGone,
     ContainerStats,
@@ -70,6 +71,7 @@ from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
 from runtime.volumes.host_paths import FIND_PATHS
 from runtime.volumes.mirrors.services import MIRROR_STATUS
+from tests.api.fake_addresses import FakeAddresses
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_scans import FakeScans
 from tests.api.fake_volumes import FakeVolumes
@@ -301,6 +303,8 @@ class FakeNodes:
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
             MIRROR_STATUS: lambda node, keys: world.volumes.mirror_status(node, keys),
+            ADDRESS_STATUS: lambda node, request: world.addresses.read_status(node, request),
+            ADDRESS_PROBE: lambda node, request: world.addresses.probe(node, request),
             images.LIST: lambda node, _: world.images.all(node),
             images.PROGRESS: lambda node, _: world.images.under_way(node),
             images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),
@@ -579,6 +583,7 @@ class World:
         self.images = FakeImages()
         self.exports = FakeExports()
         self.cloud = FakeCloud()
+        self.addresses = FakeAddresses(lambda: self.fsm.state)
         self.usage = FakeUsage()
         self.requests = FakeRequests()
         self.upkeep = FakeUpkeep(self.cluster)

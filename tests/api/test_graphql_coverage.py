@@ -59,6 +59,8 @@ FIELDS = {
     "GET /config-files/{config_file_name}": "config_file",
     "GET /config-files/{config_file_name}/content": "config_file.content",
     "GET /config-files/{config_file_name}/versions": "config_file.history",
+    "GET /addresses": "floating_addresses",
+    "GET /addresses/{address}": "floating_address",
     "GET /domains": "domains",
     "GET /domains/{domain}": "domain",
     "GET /namespaces": "namespaces",

@@ -116,7 +116,7 @@ class Scene:
             for item in next(value for value in data.values() if isinstance(value, list)):
                 if item.get("fingerprint") and item.get("in_use"):
                     continue  # A cluster cannot be without a gossip key.
-                key = next(item[name] for name in ("id", "name", "fingerprint") if item.get(name))
+                key = next(item[name] for name in ("id", "name", "fingerprint", "address") if item.get(name))
                 namespace = item.get("namespace") if self._takes_namespace(noun) else None
                 paths.append(f"{noun}/{quote(key, safe='')}?{f'namespace={quote(namespace)}' if namespace else ''}")
         return [path for path in paths if path not in self._standing]

@@ -462,6 +462,11 @@ def _network(scene: Scene) -> dict[str, Any]:
         # An enforced policy rightly refuses the deploys of the following cases.
         return [*selected(name), ("DELETE", f"/security/policies/{name}")]
 
+    def address() -> dict[str, Any]:
+        # The sealed host is alone in its subnet, so every other address there is free.
+        subnet = scene.daemon.address.rpartition(".")[0]
+        return {"address": f"{subnet}.{100 + scene.port() % 150}", "interface": "eth0"}
+
     services = _noun(
         scene, "/services", "service_name", lambda name: {"name": name, **ports()}, change=lambda _: ports()
     )
@@ -471,6 +476,10 @@ def _network(scene: Scene) -> dict[str, Any]:
         **_noun(scene, "/security/network-policies", "policy_name", policy, then=selected),
         **_noun(scene, "/security/policies", "policy_id", image_policy, then=judged),
         "POST /security/scan": lambda name: Write({"image": IMAGE}, status=503),
+        "POST /addresses": lambda name: Write(address()),
+        "DELETE /addresses/{address}": _after(
+            scene, lambda name: ("POST", "/addresses", address()), lambda name, made: Write(None, [made["address"]])
+        ),
         "PUT /overlay": lambda name: Write({"encryption": "off"}, undo=[("PUT", "/overlay", {"encryption": "off"})]),
         "POST /overlay/ranges": lambda name: Write({"range": f"172.{16 + scene.port() % 8}.{scene.port() % 250}.0/24"}),
     }

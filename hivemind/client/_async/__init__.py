@@ -9,6 +9,7 @@ archives.py          data of any length: of a volume, and of the replicated stat
 
 nouns.py             the operations of all nouns, which are in a file each:
 access.py            access
+addresses.py         floating addresses
 apps.py              apps; app_requests.py: the requests to their domains
 backups.py           backups
 certificates.py      certificates of domains

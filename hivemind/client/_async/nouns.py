@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from hivemind.client._async.access import AsyncAccessMethods
+from hivemind.client._async.addresses import AsyncAddressMethods
 from hivemind.client._async.app_requests import AsyncAppRequestMethods
 from hivemind.client._async.apps import AsyncAppMethods
 from hivemind.client._async.backups import AsyncBackupMethods
@@ -54,6 +55,7 @@ class AsyncNounMethods(
     AsyncConfigFileMethods,
     AsyncCertificateMethods,
     AsyncDomainMethods,
+    AsyncAddressMethods,
     AsyncNamespaceMethods,
     AsyncTenantMethods,
     AsyncNodeMethods,

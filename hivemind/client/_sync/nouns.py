@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from hivemind.client._sync.access import SyncAccessMethods
+from hivemind.client._sync.addresses import SyncAddressMethods
 from hivemind.client._sync.app_requests import SyncAppRequestMethods
 from hivemind.client._sync.apps import SyncAppMethods
 from hivemind.client._sync.backups import SyncBackupMethods
@@ -54,6 +55,7 @@ class SyncNounMethods(
     SyncConfigFileMethods,
     SyncCertificateMethods,
     SyncDomainMethods,
+    SyncAddressMethods,
     SyncNamespaceMethods,
     SyncTenantMethods,
     SyncNodeMethods,

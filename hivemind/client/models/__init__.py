@@ -5,6 +5,7 @@ Times are datetimes in UTC, sizes are bytes, `cpu` is cores and `cpu_usage` is p
 
 page        what all lists and changes answer
 access         the cluster, its settings and alerts, and its users
+addresses      addresses
 app_requests   app requests
 apps           containers, apps and deployments
 backups        scheduled backups of volumes
@@ -50,6 +51,11 @@ from hivemind.client.models.access import (
     Role,
     Setting,
     User,
+)
+from hivemind.client.models.addresses import (
+    AddressCandidate,
+    AddressCreated,
+    FloatingAddress,
 )
 from hivemind.client.models.app_requests import (
     AppRequest,
@@ -261,6 +267,8 @@ from hivemind.client.models.volumes import (
 )
 
 __all__ = [
+    "AddressCandidate",
+    "AddressCreated",
     "Alert",
     "AlertReceiver",
     "ApiKey",
@@ -316,6 +324,7 @@ __all__ = [
     "FailedReplica",
     "FailingPart",
     "FieldChange",
+    "FloatingAddress",
     "GossipKey",
     "GossipKeyChanged",
     "Group",

@@ -1,5 +1,6 @@
-"""Commands for services, domains, certificates and the overlay.
+"""Commands for services, domains, certificates, floating addresses and the overlay.
 
+address.py            ``hivemind address …``: floating addresses
 certificate.py        ``hivemind certificate …``
 certificate_files.py  reads certificates and keys in the formats of other systems
 domain.py             ``hivemind domain …``

@@ -5,7 +5,7 @@ import { to } from "./router.js";
 
 /** Events that change what runs; the others are steps of them. */
 export const CHANGES =
-  "app_created,app_deleted,deployment_started,deployment_completed,deployment_failed,deployment_rolled_back,app_scaled,node_joined,node_left,node_health_changed,alert_created,alert_resolved,backup_failed,volume_data_missing,volume_reset,volume_moved,volume_failed_over,kept_copy_created,kept_copy_restored,kept_copy_deleted,kept_copy_lost,pipeline_run_succeeded,pipeline_run_failed,run_failed,secret_updated,tenant_created,certificate_issued";
+  "app_created,app_deleted,deployment_started,deployment_completed,deployment_failed,deployment_rolled_back,app_scaled,node_joined,node_left,node_health_changed,alert_created,alert_resolved,backup_failed,volume_data_missing,volume_reset,volume_moved,volume_failed_over,kept_copy_created,kept_copy_restored,kept_copy_deleted,kept_copy_lost,pipeline_run_succeeded,pipeline_run_failed,run_failed,secret_updated,tenant_created,address_moved,certificate_issued";
 
 /** By the beginning of a type: the page, and the field with the name of what it is about. @type {[string, string, string][]} */
 const SUBJECTS = [
@@ -18,6 +18,7 @@ const SUBJECTS = [
   ["volume_", "volumes", "volume"],
   ["kept_copy_", "kept-copies", "volume"],
   ["service_", "network", "name"],
+  ["address_", "network/addresses", "name"],
   ["secret_", "secrets", "name"],
   ["config_file_", "configs", "name"],
   ["certificate_", "certificates", "name"],
@@ -46,7 +47,7 @@ export function described({ type, data }) {
   const tone = /failed|missing|lost|left|unhealthy|alert_created/.test(state) ? "bad" : /completed|succeeded|resolved|joined|issued|healthy/.test(state) ? "good" : "quiet";
   const gone = /deleted|left/.test(type);
   // Events of certificates do not say the namespace.
-  const listed = alert || page === "machines" || page === "kept-copies" || page === "certificates" || gone || !about;
+  const listed = alert || page === "machines" || page === "network/addresses" || page === "kept-copies" || page === "certificates" || gone || !about;
   const href = !page ? "" : listed ? page : page === "network" ? to(page, "services", about, namespace || "default") : to(page, about, "", namespace || "default");
   // "node healthy" rather than "node health changed". A container without a check has the health "none" once it is ready.
   const what = words(data.new_status ? type.replace("health_changed", data.new_status === "none" ? "ready" : data.new_status) : type);

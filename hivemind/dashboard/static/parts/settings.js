@@ -53,16 +53,16 @@ const variableText = ([name, value]) => `${name}=${String(value).replaceAll("\r"
 /**
  * Lines of KEY=VALUE. Those that stay keep their value, from which the line may differ: `\n` in it can mean a new line or
  * a backslash, and spaces at its end are left out.
- * @param {string} path @param {string} [flag] @returns {Setting}
+ * @param {string} path @param {string} [flag] @param {string} [label] names the field in errors @returns {Setting}
  */
-export const variables = (path, flag) => ({
+export const variables = (path, flag, label = "Environment") => ({
   path,
   flag,
   many: true,
   write: (values) => Object.entries(values ?? {}).map(variableText).join("\n"),
   read: (/** @type {string} */ written, /** @type {Record<string, unknown> | undefined} */ old) => {
     const known = new Map(Object.entries(old ?? {}).map((one) => [variableText(one).trim(), one]));
-    return Object.fromEntries(linesOf(written).map((line) => known.get(line) ?? variable(line)));
+    return Object.fromEntries(linesOf(written).map((line) => known.get(line) ?? variable(line, label)));
   },
 });
 
@@ -97,10 +97,10 @@ const linesOf = (written) =>
     .map((line) => line.trim())
     .filter(Boolean);
 
-/** @param {string} line */
-function variable(line) {
+/** @param {string} line @param {string} label */
+function variable(line, label) {
   const at = line.indexOf("=");
-  if (at < 1) throw new Error(`Environment: expected KEY=VALUE, got "${line}"`);
+  if (at < 1) throw new Error(`${label}: expected KEY=VALUE, got "${line}"`);
   return [line.slice(0, at).replace(/^export\s+/, ""), line.slice(at + 1).replaceAll("\\r\\n", "\r\n").replaceAll("\\n", "\n")];
 }
 

@@ -1,0 +1,108 @@
+"""Asks the nodes or the cloud provider whether a new floating address is free, and whether a node can hold it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import trio
+
+from api.containers.each_node import ask_nodes, call_nodes
+from api.deps import Deps
+from api.http.errors import Conflict, InvalidRequest, Unavailable, translate_refusal
+from consensus.model.address import FloatingAddress
+from consensus.model.node import NodeStatus, name_nodes
+from consensus.queries.addresses import check_new_address, list_candidates
+from consensus.store.state import State
+from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS, ProbeRequest, ProbeResult
+
+RELEASE_WAIT_S = 10.0
+"""How long a creation waits for a node to give up the same address, which was deleted just before."""
+_RELEASE_POLL_S = 0.25
+_MOST_REASONS = 3
+
+
+async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[str]:
+    """Check a new address, and return warnings for the user.
+
+    Raises:
+        InvalidRequest: no node can hold it, or its provider refuses it.
+        Conflict: a machine has it.
+        Unavailable: no node that could find this out answers.
+        CloudError, GatewayError: its provider cannot be asked.
+    """
+    if (refusal := check_new_address(state, row)) is not None:
+        raise translate_refusal(refusal)
+    candidates = [node.id for node in list_candidates(state, row) if node.status is not NodeStatus.LEFT]
+    if not candidates:
+        labels = ", ".join(f"{key}={value}" for key, value in row.node_selector.items())
+        raise InvalidRequest(f"node_selector: expected labels that a node has, but none has {labels[:200]}")
+    if row.provider is not None:
+        raise InvalidRequest("provider: expected none, because the cluster cannot move a provider's address")
+    reasons = await _probe_lan(deps, state, row, candidates)
+    warnings = [f"some nodes cannot hold the address now: {_join_reasons(reasons)}"] if reasons else []
+    if len(able := [each for each in candidates if each not in reasons]) == 1:
+        warnings.append(f"only {able[0]} can hold the address, so it does not survive that node")
+    return warnings
+
+
+async def _probe_lan(deps: Deps, state: State, row: FloatingAddress, candidates: list[str]) -> dict[str, str]:
+    """Return why some of the candidates cannot hold the address, by node. Raises as `check_address` does."""
+    results, silent = await _probe(deps, state, row, candidates)
+    if any(result.is_own for result in results.values()) and await _wait_for_release(deps, state, row.address):
+        results, silent = await _probe(deps, state, row, candidates)
+    _refuse_used(row.address, results)
+    reasons = {**silent, **{node_id: result.problem for node_id, result in results.items() if result.problem}}
+    if len(reasons) < len(candidates):
+        return reasons
+    if silent:
+        raise Unavailable(f"cannot find out whether {row.address} is in use: {_join_reasons(reasons)}")
+    field = "interface" if row.interface and not any(result.interface for result in results.values()) else "address"
+    raise InvalidRequest(f"{field}: no node can hold {row.address}: {_join_reasons(reasons)}")
+
+
+async def _probe(
+    deps: Deps, state: State, row: FloatingAddress, candidates: list[str]
+) -> tuple[dict[str, ProbeResult], dict[str, str]]:
+    """Return the results of the candidates that answer, and the errors of the others, both by node."""
+
+    async def ask(node_id: str) -> ProbeResult | None:
+        request = ProbeRequest(row.address, row.interface)
+        return await deps.nodes.call(node_id, ADDRESS_PROBE, request) if node_id in candidates else None
+
+    answers, problems = await ask_nodes(state, None, ask)
+    results = {node_id: result for node_id, result in answers.items() if result is not None}
+    return results, {each.node_id: each.message for each in problems if each.node_id in candidates}
+
+
+async def _wait_for_release(deps: Deps, state: State, address: str) -> bool:
+    """Wait until no node has `address` as a floating address. Return False if one still has it at the end."""
+    with trio.move_on_after(RELEASE_WAIT_S):
+        while True:
+            answers, _ = await call_nodes(state, deps.nodes, None, ADDRESS_STATUS, None)
+            if not any(address in answer and answer[address].held for answer in answers.values()):
+                return True
+            await trio.sleep(_RELEASE_POLL_S)
+    return False
+
+
+def _refuse_used(address: str, results: Mapping[str, ProbeResult]) -> None:
+    expected = "address: expected an unused address"
+    for node_id, result in results.items():
+        if result.is_own:
+            raise Conflict(f"{expected}, but node {node_id} has {address} on {result.interface}")
+    for node_id, result in results.items():
+        if result.used_by:
+            raise Conflict(
+                f"{expected}, but the machine with the hardware address {result.used_by} answers for {address}"
+                f" (seen from {node_id} on {result.interface})"
+            )
+
+
+def _join_reasons(reasons: Mapping[str, str]) -> str:
+    """Return the reasons of nodes as one text, in which nodes with the same reason stand together."""
+    nodes_by_reason: dict[str, list[str]] = {}
+    for node_id, reason in sorted(reasons.items()):
+        nodes_by_reason.setdefault(reason, []).append(node_id)
+    texts = [f"{name_nodes(node_ids)}: {reason}" for reason, node_ids in nodes_by_reason.items()]
+    more = [f"and {len(texts) - _MOST_REASONS} more reasons"] if texts[_MOST_REASONS:] else []
+    return "; ".join([*texts[:_MOST_REASONS], *more])

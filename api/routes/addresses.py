@@ -1,0 +1,104 @@
+"""Floating addresses: create, list, get, delete."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.http.errors import InvalidRequest, translate_refusal
+from api.http.responses import Message, Response
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes.address_checks import check_address
+from api.views.address import FloatingAddressItem, NewAddressBody, make_address_item
+from consensus.commands import CreateAddress, DeleteAddress
+from consensus.model.address import FloatingAddress, parse_address
+from consensus.outcomes import refuse_level
+from consensus.store.tables import get_row_table
+
+_SUBJECT = Subject("addresses", "address")
+ADDRESS = Noun(
+    name="FloatingAddress",
+    plural="floating_addresses",
+    permission="addresses:read",
+    table="addresses",
+    item=lambda context, key: make_address_item(context.state, context.state.addresses[key], context.addresses.read()),
+    listing=Listing("addresses", FloatingAddressItem),
+)
+
+
+class AddressCreated(Struct, frozen=True, kw_only=True):
+    """A created floating address.
+
+    Attributes:
+        address: in its canonical form.
+        warnings: about nodes that cannot hold it.
+    """
+
+    address: str
+    message: str
+    warnings: list[str]
+
+
+async def create_address(call: Call) -> Response:
+    """Create a floating address. The nodes first ask their LAN whether a machine has it."""
+    body = await call.decode_body(NewAddressBody)
+    try:
+        row = FloatingAddress(**{**asdict(body), "address": parse_address(body.address)})
+    except ValueError as error:
+        raise InvalidRequest(f"address: {error}") from None
+    state = call.state
+    if state.feature_level < (level := get_row_table(FloatingAddress).level):
+        raise translate_refusal(refuse_level(state.feature_level, level))
+    known = state.addresses.get(row.address)
+    # The log answers for an address that exists: with a conflict, or as before if the Idempotency-Key is repeated.
+    warnings = await check_address(call.deps, state, row) if known is None or known.suspended else []
+    await call.propose(CreateAddress(row))
+    answer = AddressCreated(address=row.address, message="Address created successfully", warnings=warnings)
+    return Response(answer, status=201)
+
+
+async def delete_address(call: Call) -> Response:
+    """Delete a floating address. Its holder gives it up; a cloud provider keeps it in the account."""
+    address = call.path["address"]
+    await call.propose(DeleteAddress(address))
+    return Response(Message(name=address, message="Address deleted successfully"))
+
+
+ROUTES = (
+    make_list_route(
+        ADDRESS, "/addresses", "addresses.list_addresses", "List the floating addresses with their holders."
+    ),
+    Route(
+        method="POST",
+        path="/addresses",
+        access=Access.ADMIN,
+        permission="addresses:create",
+        handler=create_address,
+        body=NewAddressBody,
+        answer=AddressCreated,
+        status=201,
+    ),
+    make_detail_route(
+        ADDRESS,
+        "/addresses/{address}",
+        _SUBJECT,
+        "addresses.get_address",
+        "Get a floating address, with what each of its nodes says about it now.",
+    ),
+    Route(
+        method="DELETE",
+        path="/addresses/{address}",
+        access=Access.ADMIN,
+        permission="addresses:delete",
+        handler=delete_address,
+        answer=Message,
+        subject=_SUBJECT,
+    ),
+)
+NOUNS = (ADDRESS,)

@@ -1,0 +1,158 @@
+"""Floating addresses, with what the nodes have answered about them."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct, field
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.address import FloatingAddress
+from consensus.model.node import Node, NodeStatus, name_nodes
+from consensus.queries.addresses import is_willing, list_candidates
+from consensus.store.state import State
+from runtime.addresses.services import AddressStatus
+
+
+class NewAddressBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A new floating address.
+
+    Attributes:
+        address: an unused IPv4 or IPv6 address in the nodes' subnet, or a floating address of the provider's account.
+        node_selector: the labels that a holder needs.
+        interface: by default the one whose subnet contains the address.
+        provider: the name of the cloud provider that routes the address; null on a LAN.
+    """
+
+    address: str
+    node_selector: dict[str, str] = field(default_factory=dict)
+    interface: str | None = None
+    provider: str | None = None
+    labels: dict[str, str] = field(default_factory=dict)
+
+
+class AddressState(enum.StrEnum):
+    HELD = "held"
+    UNHELD = "unheld"
+    CONTESTED = "contested"
+    SUSPENDED = "suspended"
+    UNKNOWN = "unknown"
+
+
+class CandidateState(enum.StrEnum):
+    HOLDING = "holding"
+    STANDBY = "standby"
+    DRAINED = "drained"
+    UNFIT = "unfit"
+    UNKNOWN = "unknown"
+
+
+class AddressCandidate(Struct, frozen=True, kw_only=True):
+    """A node that has the labels of a floating address.
+
+    Attributes:
+        state: a `standby` node can take the address over; `drained` and `unfit` ones do so at most as a last resort.
+        interface: where the node has the address, or would have it.
+        message: the reason for the state, or the problem of a holder.
+    """
+
+    node_id: str
+    state: CandidateState
+    interface: str | None
+    message: str
+
+
+class FloatingAddressItem(Struct, frozen=True, kw_only=True):
+    """An address at which domains, published ports and the API answer, whichever node holds it.
+
+    Attributes:
+        status: `held` by one node, `contested` by several, or `unheld`; `unknown` if only a node that does not answer
+            can have it; `suspended` after the restore of a backup, until it is created again.
+        holders: the nodes that say now that they have the address. In a cloud, the node at which the provider was
+            last seen to have it, if that node answers.
+        message: what is wrong, or why the address would not survive its holder.
+        node_selector: the labels that a holder needs.
+        interface: null for the interface whose subnet contains the address.
+        provider: the name of the cloud provider; null on a LAN.
+    """
+
+    address: str
+    status: AddressState
+    holders: list[str]
+    message: str
+    node_selector: dict[str, str]
+    interface: str | None
+    provider: str | None
+    labels: dict[str, str]
+    created_at: str
+    candidates: list[AddressCandidate]
+
+
+def make_address_item(
+    state: State, row: FloatingAddress, answers: Mapping[str, Mapping[str, AddressStatus]]
+) -> FloatingAddressItem:
+    """Return the view of `row`. `answers`: the statuses by node and address, of the nodes that have answered."""
+    if row.provider is None:
+        holders = sorted(each for each in answers if answers[each].get(row.address, AddressStatus()).held)
+    else:
+        holders = [each for each in answers if each == row.assigned_to and not row.suspended]
+    nodes = [node for node in list_candidates(state, row) if node.status is not NodeStatus.LEFT]
+    candidates = [_describe_candidate(node, row, answers.get(node.id), holds=node.id in holders) for node in nodes]
+    possible = [node.id for node in nodes] if row.provider is None else filter(None, [row.assigned_to])
+    status, message = _summarise(row, holders, candidates, silent=[each for each in possible if each not in answers])
+    if row.wanted_at not in (None, row.assigned_to) and not row.suspended:
+        message = f"moving to {row.wanted_at} at provider {row.provider}"
+    return FloatingAddressItem(
+        address=row.address,
+        status=status,
+        holders=holders,
+        message=message,
+        node_selector=row.node_selector,
+        interface=row.interface,
+        provider=row.provider,
+        labels=row.labels,
+        created_at=format_utc(row.created_at_s),
+        candidates=candidates,
+    )
+
+
+def _describe_candidate(
+    node: Node, row: FloatingAddress, answer: Mapping[str, AddressStatus] | None, *, holds: bool
+) -> AddressCandidate:
+    own = (answer or {}).get(row.address, AddressStatus())
+    if answer is None:
+        state, message = CandidateState.UNKNOWN, "the node does not answer"
+    elif holds:
+        state, message = CandidateState.HOLDING, own.problem
+    elif not is_willing(node):
+        state, message = CandidateState.DRAINED, "" if node.draining else "the node is in maintenance"
+    elif own.problem:
+        state, message = CandidateState.UNFIT, own.problem
+    elif row.provider is None and row.address not in answer:
+        state, message = CandidateState.UNKNOWN, "the node has not set the address up yet"
+    else:
+        state, message = CandidateState.STANDBY, ""
+    return AddressCandidate(node_id=node.id, state=state, interface=own.interface or None, message=message)
+
+
+def _summarise(
+    row: FloatingAddress, holders: Sequence[str], candidates: Sequence[AddressCandidate], *, silent: Sequence[str]
+) -> tuple[AddressState, str]:
+    """Return the status and its message. `silent`: the nodes that may have the address, and do not answer."""
+    if row.suspended:
+        return AddressState.SUSPENDED, "it comes from a backup; create it again once the original cluster is off"
+    if len(holders) > 1:
+        return AddressState.CONTESTED, f"{name_nodes(holders)} do not hear each other; allow IP protocol 112 (VRRP)"
+    if holders:
+        holding = (each for each in candidates if each.state is CandidateState.HOLDING)
+        problems = [f"{each.node_id}: {each.message}" for each in holding if each.message]
+        if not any(each.state is CandidateState.STANDBY for each in candidates):
+            problems.append("no other node is ready to take it over")
+        return AddressState.HELD, "; ".join(problems)
+    if silent:
+        return AddressState.UNKNOWN, f"no node that answers holds it; no answer from {name_nodes(silent)}"
+    if not candidates:
+        return AddressState.UNHELD, "no node has its node labels"
+    unfit = next((each for each in candidates if each.state is CandidateState.UNFIT), None)
+    return AddressState.UNHELD, "no node has taken it yet" if unfit is None else f"{unfit.node_id}: {unfit.message}"

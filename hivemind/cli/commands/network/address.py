@@ -1,0 +1,111 @@
+"""``hivemind address …``: floating addresses."""
+
+from __future__ import annotations
+
+import click
+
+from hivemind.cli.commands.cluster.cloud import parse_pairs
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import explain_interrupt
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import print_warnings, show
+from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.waits.polling import look_until
+from hivemind.client import Client
+from hivemind.client.address import path_part
+
+_COLUMNS = {
+    "ADDRESS": "address",
+    "STATUS": "status",
+    "HOLDER": "holders",
+    "STANDBY": "standby",
+    "NODE LABELS": "node_selector",
+    "PROVIDER": "provider",
+    "MESSAGE": "message",
+}
+
+
+@click.group()
+def address() -> None:
+    """Manage floating addresses, which move to another node when their holder fails.
+
+    \b
+    hivemind address create 192.168.1.50
+    hivemind address ls
+    """
+
+
+def _add_standby(row: Row) -> Row:
+    return {**row, "standby": [each["node_id"] for each in row["candidates"] if each["state"] == "standby"]}
+
+
+add_list(address, "/addresses", "addresses", _COLUMNS, "List the floating addresses.", row=_add_standby)
+add_request(address, "info", "GET", "/addresses/{address}", "Show a floating address, and the nodes that may hold it.")
+
+
+@address.command()
+@click.argument("address")
+@click.option(
+    "--node-label",
+    "node_labels",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Only nodes with this label hold the address (repeatable).",
+)
+@click.option("--interface", help="The network interface (default: the one whose subnet contains the address).")
+@click.option("--provider", help="The cloud provider whose floating address it is, as in `hivemind cloud-provider ls`.")
+@click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="A label of the address (repeatable).")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait until a node holds the address.")
+@click.option("--timeout", type=Seconds(), default=60.0, show_default=True, help="Seconds to wait for a holder.")
+@pass_session
+def create(
+    session: Session,
+    address: str,
+    node_labels: tuple[str, ...],
+    interface: str | None,
+    provider: str | None,
+    labels: tuple[str, ...],
+    detach: bool,
+    timeout: float,
+) -> None:
+    """Create a floating address, and wait until a node holds it.
+
+    ADDRESS is an unused IPv4 or IPv6 address in the nodes' subnet, outside the range that DHCP hands out. With
+    `--provider`, it is a floating address that your account there already has.
+    """
+    body = {
+        "address": address,
+        "node_selector": parse_pairs(node_labels, "--node-label"),
+        "interface": interface,
+        "provider": provider,
+        "labels": parse_pairs(labels, "--label"),
+    }
+    answer = print_warnings(session.output, session.ask(lambda client: client.post("/addresses", body)))
+    if not detach:
+        with explain_interrupt(f"The address stays: `hivemind address info {answer['address']}` shows its holder."):
+            (holder,) = _wait_for_holder(session, answer["address"], timeout)["holders"]
+        answer["message"] = f"Address created, and held by {holder}"
+    show(session.output, answer)
+
+
+def _wait_for_holder(session: Session, address: str, timeout_s: float) -> Row:
+    """Return the address once exactly one node holds it. Raises ClickException after `timeout_s`."""
+    seen: Row = {"status": "unknown", "message": "the server did not answer in time"}
+
+    async def look(client: Client) -> bool:
+        seen.update(await client.get(f"/addresses/{path_part(address)}"))
+        return bool(seen["status"] == "held")
+
+    session.run(lambda client: look_until(lambda: look(client), timeout_s))
+    if seen["status"] != "held":
+        raise click.ClickException(
+            f"{address} was created, but is {seen['status']} after {timeout_s:g} s: {seen['message']}."
+            f" `hivemind address info {address}` shows each node"
+        )
+    return seen
+
+
+add_request(
+    address, "rm", "DELETE", "/addresses/{address}", "Delete floating addresses. A cloud provider keeps its address."
+)
