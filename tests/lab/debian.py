@@ -28,7 +28,7 @@ from tests.lab.commands import LabError, first_child, run, send_signal, wait_for
 from tests.lab.place import fresh_place
 from tests.lab.switch import Switch
 
-_RECIPE = 4
+_RECIPE = 5
 """To be increased when `_make` changes, so that cached directories are not used any more."""
 _SUITE = "bookworm"
 _ARCHIVE = "http://deb.debian.org/debian"
