@@ -26,6 +26,7 @@ from consensus.store.state import State
 from hivemind.installation import unpack
 from hivemind.installation.script import script
 from runtime import oom_scores
+from runtime.container_access import GatewayError
 
 _PIECE_BYTES = 1 << 18
 _MOST_TOKENS = 200
@@ -68,13 +69,26 @@ class Installer:
 
     async def program(self, nonce: str) -> Program:
         """Raises Unavailable if the program cannot be packed."""
-        async with self._packing:
-            if self._archive is None:
-                self._archive = await trio.to_thread.run_sync(_packed, self._folder)
-        file, digest = self._archive
+        file, digest = await self._pack_once()
         proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._fsm.state)]
         size = os.fstat(file.fileno()).st_size
         return Program(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _pieces(file, size))
+
+    @asynccontextmanager
+    async def download(self, _: None) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Open the archive for another node of the cluster. Raises GatewayError if the program cannot be packed."""
+        try:
+            file, _digest = await self._pack_once()
+        except (Unavailable, OSError) as error:
+            raise GatewayError(str(error)) from error
+        async with _pieces(file, os.fstat(file.fileno()).st_size) as pieces:
+            yield pieces
+
+    async def _pack_once(self) -> tuple[IO[bytes], str]:
+        async with self._packing:
+            if self._archive is None:
+                self._archive = await trio.to_thread.run_sync(_packed, self._folder)
+            return self._archive
 
 
 def _bracket(address: str) -> str:

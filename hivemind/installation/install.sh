@@ -16,11 +16,13 @@ link=/usr/local/bin/hivemind
 settings=/etc/hivemind/config.yaml
 data=/var/lib/hivemind
 unit=/etc/systemd/system/hivemind.service
+watcher_unit=/etc/systemd/system/hivemind-swap.service
 PATH=$PATH:/usr/sbin:/sbin
 
 usage() {
   cat <<'END'
-Installs Hivemind on this machine. Run again, it upgrades the program to the node's version.
+Installs Hivemind on this machine. Run again, it upgrades the program to the node's version. If the new
+daemon does not rejoin its cluster, the machine goes back to the previous version.
 
   --token TOKEN     join the cluster; `hivemind cluster token` on a node prints the token (or HIVEMIND_JOIN_TOKEN)
   --join HOST,...   members to join at, instead of the node that served this script
@@ -29,6 +31,7 @@ Installs Hivemind on this machine. Run again, it upgrades the program to the nod
   --config FILE     settings for the daemon, instead of these three
   --no-engine       do not install Docker; without an engine, the commands of apps run on the machine itself
   --program SOURCE  the program's archive, or the address of a node that gives it
+  --no-rollback     keep the new version also if its daemon does not rejoin, as in a cluster without a leader
   --check           only check this system
   --skip-checks     go on although this system fails a check
   --dry-run         only print what would be done
@@ -46,6 +49,7 @@ warn() { say "warning: $*"; }
 fail() { say "error: $*"; exit 1; }
 has() { command -v "$1" >/dev/null; }
 has_systemd() { [ -d /run/systemd/system ]; }
+is_active() { has_systemd && systemctl -q is-active "$1"; }
 
 # Runs a command, or only prints it.
 run() {
@@ -65,7 +69,7 @@ quietly() {
 
 main() {
   token=${HIVEMIND_JOIN_TOKEN-} config='' found='' engine=1 program='' dry='' remove='' purge='' force=''
-  only_check='' lenient=''
+  only_check='' lenient='' rollback=1 on_trial=''
   while [ $# -gt 0 ]; do
     case $1 in
     --token | --join | --advertise | --config | --program)
@@ -83,6 +87,7 @@ main() {
     --no-engine) engine='' ;;
     --check) only_check=1 ;;
     --skip-checks) lenient=1 ;;
+    --no-rollback) rollback='' ;;
     --dry-run) dry=1 ;;
     --uninstall) remove=1 ;;
     --purge) remove=1 purge=1 ;;
@@ -365,6 +370,9 @@ install_program() {
     say "would install: the program from $program, into $folder"
     return
   fi
+  if [ "$rollback" ] && is_active hivemind-swap.service; then
+    fail "another upgrade of this machine is under way: wait for its end, or end it by --no-rollback"
+  fi
   say "Installing the program from $program"
   mkdir -p "$folder" "${link%/*}"
   status=0
@@ -380,6 +388,11 @@ install_program() {
   # With SELinux, the files have inherited the label of libraries, and systemd starts no program with that label.
   if has restorecon; then quietly restorecon -R "$folder" || warn "the SELinux labels of $folder may be wrong"; fi
   before=$(readlink "$folder/current" || true)
+  if can_roll_back; then
+    on_trial=1
+    return
+  fi
+  end_swap
   ln -sfn "${home##*/}" "$folder/current.new"
   mv -T "$folder/current.new" "$folder/current"
   ln -sfn "$folder/current/bin/hivemind" "$link"
@@ -388,6 +401,41 @@ install_program() {
     old=$(basename "$old")
     case $old in current | "${home##*/}" | "${before##*/}") ;; *) rm -rf "${folder:?}/$old" ;; esac
   done
+}
+
+# Prints the path of watcher.py in the program whose folder is $1; fails for a version without it.
+find_watcher() {
+  set -- "$1"/lib/python*/site-packages/hivemind/installation/watcher.py
+  [ -f "$1" ] && echo "$1"
+}
+
+# Whether a member runs another program that it could go back to. The new one must know how to report to a watcher.
+can_roll_back() {
+  [ "$rollback" ] && [ "$before" ] && [ "${before##*/}" != "${home##*/}" ] && [ -e "$unit" ] || return 1
+  # A daemon that still waits to be admitted has no cluster to rejoin.
+  [ -e "$data/identity" ] || has_setting 'data.dir"?:' || return 1
+  is_active hivemind.service && "$link" --version >/dev/null 2>&1 && find_watcher "$home" >/dev/null
+}
+
+# A unit of systemd does the work, so that it also ends well if this script's terminal is closed.
+swap() {
+  watcher=$(find_watcher "$folder/current" || find_watcher "$home")
+  digest=$("$home/bin/python" -I -m hivemind.installation.program --digest) ||
+    fail "the program does not run on this machine"
+  "$python" -I "$watcher" begin "$folder" "${home##*/}" "${before##*/}" "$digest" "$link" "$settings" || exit 1
+  say "Restarting the daemon. If it does not rejoin its cluster and keep running, the previous version comes back."
+  "$python" -I "$folder/watcher.py" wait "$folder" ||
+    fail "the new version is not confirmed. To install it regardless, use --no-rollback"
+  say "hivemind.service runs the new version, with the settings in $settings."
+}
+
+# Stops the watcher of an upgrade, and forgets that upgrade.
+end_swap() {
+  if [ -e "$watcher_unit" ]; then
+    if has_systemd; then quietly systemctl disable --now hivemind-swap.service || fail "the upgrade cannot be ended"; fi
+    run rm -f "$watcher_unit"
+  fi
+  [ ! -e "$folder/swap.json" ] || run rm -f "$folder/swap.json"
 }
 
 unpack() {
@@ -452,6 +500,8 @@ print_settings() {
 start() {
   if [ ! -e "$unit" ] && [ -z "$node" ]; then
     say "Installed the command line. To run a node on this machine, use --token, --found or --config."
+  elif [ "$on_trial" ]; then
+    swap
   elif has_systemd; then
     run "$link" admin install-service --config "$settings"
   else
@@ -472,10 +522,14 @@ has_pool() { [ -L "$data/pool" ] || [ -e "$data/pool/pool.img" ] || [ -e "$data/
 
 uninstall() {
   [ -e "$link" ] || [ -d "$folder" ] || fail "$link does not exist: this script has not installed Hivemind here"
+  if [ -z "$force" ] && is_active hivemind-swap.service; then
+    fail "an upgrade of this machine is under way: wait for its end, or use --force"
+  fi
+  end_swap
   # An upgrade of the distribution may have removed the program's Python.
   runs=1
   "$link" --version >/dev/null 2>&1 || runs=''
-  if [ -z "$force" ] && has_systemd && systemctl -q is-active hivemind.service; then
+  if [ -z "$force" ] && is_active hivemind.service; then
     [ "$runs" ] ||
       fail "$link does not run, so this node cannot leave its cluster: install again to repair it, or use --force"
     # Its containers move to other nodes first.

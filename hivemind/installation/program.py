@@ -1,6 +1,7 @@
 """Packs the running program with its libraries, so that other machines can install exactly it.
 
     python -m hivemind.installation.program >hivemind.tar.gz
+    python -m hivemind.installation.program --digest      prints `compute_digest`; earlier versions call this
 
 `unpack` reads the archive. It has these files, and is always the same for the same program:
 
@@ -13,6 +14,7 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import io
 import json
 import re
@@ -114,13 +116,28 @@ def index(library: Distribution, files: Collection[str]) -> dict[str, bytes]:
     return made
 
 
-def _own_files() -> Iterator[tuple[str, Path]]:
+def compute_digest() -> str:
+    """Return the SHA-256 of Hivemind's version and own files, in hex. Raises OSError.
+
+    Libraries and metadata are left out: they differ with the machine's Python and the way of installing.
+    """
+    digest = hashlib.sha256(distribution(_OWN).version.encode())
+    for name, path in sorted(_package_files()):
+        digest.update(b"\0" + name.encode() + b"\0" + hashlib.sha256(path.read_bytes()).digest())
+    return digest.hexdigest()
+
+
+def _package_files() -> Iterator[tuple[str, Path]]:
     """From the packages themselves, since an editable installation lists only a link to them."""
     folder = Path(__file__).parents[2]
     for package in {_OWN, *NAMES}:
         for path in (folder / package).rglob("*"):
             if path.is_file() and "__pycache__" not in path.parts:
                 yield path.relative_to(folder).as_posix(), path
+
+
+def _own_files() -> Iterator[tuple[str, Path]]:
+    yield from _package_files()
     for file in distribution(_OWN).files or ():
         if file.parent.suffix == ".dist-info" and file.name in _METADATA:
             yield file.as_posix(), Path(str(file.locate()))
@@ -138,4 +155,7 @@ def _files(library: Distribution) -> Iterator[tuple[str, Path]]:
 
 
 if __name__ == "__main__":
-    pack(sys.stdout.buffer)
+    if sys.argv[1:] == ["--digest"]:
+        print(compute_digest())
+    else:
+        pack(sys.stdout.buffer)

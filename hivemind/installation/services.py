@@ -15,7 +15,7 @@ from runtime.peers.responses import GATEWAY_ERRORS
 
 
 class Method(StrEnum):
-    """How a node's program was installed. `SCRIPT` is `./scripts/install` or `/install`; `OTHER` is pip, for example."""
+    """How a node's program was installed. `SCRIPT` is `./scripts/install` or `/install`; `OTHER` may be pip."""
 
     SCRIPT = "script"
     DEB = "deb"

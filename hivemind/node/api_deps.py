@@ -43,6 +43,7 @@ def make_api_deps(
     tracer: RequestTracer,
     figures: metrics.Metrics,
     urls: UserUrls,
+    installer: Installer,
 ) -> api_deps.Deps:
     config, limits = core.config, core.config.rate_limit
     token_keys = TokenKeys(cluster.view.agreed_cluster, keys.member_keys)
@@ -86,7 +87,7 @@ def make_api_deps(
         builder=images.builds,
         static=static_files(),
         manual=site,
-        installer=Installer(config.data_dir, config.peer_port, core.fsm, core.facts, speaks_tls=config.speaks_tls),
+        installer=installer,
         settings=api_deps.Settings(
             version=core.facts.version,
             leader_wait_s=config.leader_wait_s,

@@ -1,4 +1,4 @@
-"""Reports this node's facts again when its engine was upgraded, or answered only after the daemon had started."""
+"""Reports this node's facts again when its engine was upgraded or answered late, or its upgrade is confirmed."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.errors import EngineError
 from runtime.node.conditions import NodeConditions
 from runtime.node.reporter import NodeReporter
+from runtime.waiting import wait_first
 
 log = structlog.get_logger()
 
@@ -51,12 +52,13 @@ class FactKeeper:
         self._gather = gather
         self._conditions = conditions
         self._data_dir = data_dir
+        self._outdated = trio.Event()
 
         def due(node: Node) -> ReportFacts | None:
             return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
 
         self._reporter = NodeReporter(
-            node_id, boot_id, fsm, proposer, what="facts", due=due, changed=self._engine_returned
+            node_id, boot_id, fsm, proposer, what="facts", due=due, changed=self._refresh_when_outdated
         )
 
     async def run(self) -> None:
@@ -64,12 +66,20 @@ class FactKeeper:
         await self._refresh()
         await self._reporter.run()
 
+    def refresh_soon(self) -> None:
+        """Gather the facts again, and report them if they have changed."""
+        self._outdated.set()
+
+    async def _refresh_when_outdated(self) -> None:
+        await wait_first(self._engine_returned, self._outdated.wait)
+        self._outdated = trio.Event()
+        await self._refresh()
+
     async def _engine_returned(self) -> None:
         away = False
         while not away or self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE):
             away = away or self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE)
             await self._conditions.changed()
-        await self._refresh()
 
     async def _refresh(self) -> None:
         try:

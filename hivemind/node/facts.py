@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import psutil
 
 from consensus.log import features
 from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
 from hivemind.config import DaemonConfig
+from hivemind.installation import method, trial
+from hivemind.node import engine_memory
 from runtime.engine.base import EngineInfo
 from runtime.engine.emulation import emulated_architectures
 from runtime.network.overlay import keys
@@ -30,8 +34,17 @@ def gather(config: DaemonConfig, engine: EngineInfo, overlay: Choice, version: s
         memory_bytes=engine.memory_bytes or psutil.virtual_memory().total,
         disk_bytes=psutil.disk_usage(str(config.data_dir)).total,
         labels=dict(config.labels),
-        feature_level=features.LEVEL,
+        feature_level=_find_feature_level(config.data_dir),
         overlay=overlay.mode,
         overlay_reason=overlay.reason,
         overlay_key="" if overlay.mode is OverlayMode.OFF else keys.load_or_create(config.data_dir).public,
     )
+
+
+def _find_feature_level(data_dir: Path) -> int:
+    """Return the level to report, which stays that of the previous program while the machine may go back to it.
+
+    The cluster's level rises as soon as all nodes report a higher one, and the previous program could not run then.
+    """
+    before = engine_memory.load(data_dir) if trial.is_on_trial(method.find_home()) else None
+    return features.LEVEL if before is None else min(features.LEVEL, before.facts.feature_level)

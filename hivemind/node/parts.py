@@ -25,6 +25,7 @@ from hivemind.node.core import NodeCore
 from hivemind.node.export_parts import ExportParts, Tracing
 from hivemind.node.host_parts import HostParts
 from hivemind.node.image_parts import ImageParts
+from hivemind.node.installation_parts import InstallationParts
 from hivemind.node.key_parts import KeyParts
 from hivemind.node.network_parts import NetworkParts
 from hivemind.node.node_metrics import make_metrics
@@ -52,6 +53,7 @@ class Parts:
         self.cluster = cluster = ClusterParts(core, membership, hand_over=lambda: self.images.upkeep.hand_over())
         self.keys = keys = KeyParts(core)
         self.host = HostParts(core)
+        self.installation = InstallationParts(core, refresh_facts=self.host.fact_keeper.refresh_soon)
         caught_up, conditions, secrets = cluster.view.caught_up, self.host.conditions, keys.secrets
         urls = UserUrls(config.allowed_targets, self._leads_to_apps)
         agent_config = AgentConfig(
@@ -106,6 +108,7 @@ class Parts:
             cloud=self.cloud.providers,
             tracer=tracing.requests,
             figures=figures,
+            installer=self.installation.installer,
             urls=urls,
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
@@ -122,6 +125,7 @@ class Parts:
             *self.network.list_early_parts(),
             Part("agent", self.containers.agent.run),
             *self.host.list_parts(),
+            *self.installation.list_parts(),
             *self.network.list_parts(),
             Part("orchestrator", self.orchestrator.run),
             Part("volume-groups", self._keep_volumes, optional=False),

@@ -17,6 +17,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import threading
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
@@ -58,11 +59,13 @@ def why_no_debian() -> str | None:
 
 class Machine:
     def __init__(self, number: int, folder: Path, address: str) -> None:
+        self.number = number
         self.name = f"m{number}"
         self.address = address
         self.folder = folder
         self.root = folder / "root"
         self.first: subprocess.Popen[bytes] | None = None
+        self.boots = 0
 
     def argv(self, argv: Sequence[str]) -> list[str]:
         """The command line that runs `argv` on the machine, with root's usual environment."""
@@ -85,12 +88,15 @@ class DebianLab:
     """To be used as a context manager: at its end everything is removed.
 
     `shared`: directories of this machine that all machines can read at the same paths.
+
+    A machine that reboots itself comes back: in a pid namespace, reboot(2) only ends the first process.
     """
 
     def __init__(self, machines: int, *, shared: Sequence[Path] = ()) -> None:
         self._shared = shared
         self.place = fresh_place()
         self._switch = Switch(self.place)
+        self._power = threading.Lock()
         self._cgroups = find_cgroups(self.place.prefix)
         self.machines = [
             Machine(number, self.place.root / f"m{number}", self._switch.address(number))
@@ -109,7 +115,8 @@ class DebianLab:
             self._switch.up()
             for number, machine in enumerate(self.machines, 1):
                 self._switch.plug(number)
-                self._boot(number, machine, debian)
+                self._mount(machine, debian)
+                self.power_on(machine)
         except BaseException:
             self._down()
             raise
@@ -120,7 +127,7 @@ class DebianLab:
     ) -> None:
         self._down()
 
-    def _boot(self, number: int, machine: Machine, debian: Path) -> None:
+    def _mount(self, machine: Machine, debian: Path) -> None:
         folder = machine.folder
         # Engines cannot keep their layers on an overlay.
         kept = [Path("var/lib/docker"), Path("var/lib/containerd")]
@@ -137,6 +144,52 @@ class DebianLab:
         names = "".join(f"{other.address} {other.name}\n" for other in self.machines)
         (machine.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{names}")
         (machine.root / "etc/resolv.conf").write_text(f"nameserver {self.place.gateway}\n")
+
+    def power_on(self, machine: Machine) -> None:
+        """Start a machine that is off, and wait until it has booted."""
+        with self._power:
+            self._start(machine)
+
+        def booted() -> bool:
+            assert machine.first is not None
+            if machine.first.poll() is not None:
+                raise LabError(f"{machine.name} did not boot: {(machine.folder / 'boot.log').read_text()[-500:]}")
+            try:
+                return machine.shell("systemctl is-system-running", check=False) in ("running", "degraded")
+            except LabError:
+                return False
+
+        wait_for(booted, _BOOT_S, f"the boot of {machine.name}", 0.1)
+
+    def power_off(self, machine: Machine) -> None:
+        """Kill all processes of a machine. Its disk keeps all that was written, also without a sync."""
+        with self._power:
+            self._kill(machine)
+            self._reset(machine)
+
+    def _kill(self, machine: Machine) -> None:
+        first, machine.first = machine.first, None
+        if first is not None:
+            if (init := first_child(first.pid)) is not None:
+                send_signal(init, signal.SIGKILL)
+            first.wait(_BOOT_S)
+
+    def _reset(self, machine: Machine) -> None:
+        """Remove what only a kernel's memory has: cgroups, addresses, interfaces and rules."""
+        self._cgroups.remove(machine.name)
+        self._switch.unplug(machine.number)
+        self._switch.plug(machine.number)
+
+    def _restart_after_reboot(self, machine: Machine, first: subprocess.Popen[bytes]) -> None:
+        # The kernel ends the first process by SIGHUP for a reboot, and `unshare` passes the signal on.
+        if first.wait() == -signal.SIGHUP:
+            with self._power:
+                if machine.first is first:
+                    self._reset(machine)
+                    self._start(machine)
+
+    def _start(self, machine: Machine) -> None:
+        folder, number = machine.folder, machine.number
         entrances = [str(path) for path in self._cgroups.make(machine.name)]
         enter = 'while [ "$1" != -- ]; do echo 0 > "$1"; shift; done; shift; exec "$@"'
         first = [
@@ -153,25 +206,13 @@ class DebianLab:
                 stdout=log,
                 stderr=log,
             )
-
-        def booted() -> bool:
-            assert machine.first is not None
-            if machine.first.poll() is not None:
-                raise LabError(f"{machine.name} did not boot: {(folder / 'boot.log').read_text()[-500:]}")
-            try:
-                return machine.shell("systemctl is-system-running", check=False) in ("running", "degraded")
-            except LabError:
-                return False
-
-        wait_for(booted, _BOOT_S, f"the boot of {machine.name}", 0.1)
+        machine.boots += 1
+        threading.Thread(target=self._restart_after_reboot, args=(machine, machine.first), daemon=True).start()
 
     def _down(self) -> None:
-        for machine in self.machines:
-            if machine.first is not None:
-                init = first_child(machine.first.pid)
-                if init is not None:
-                    send_signal(init, signal.SIGKILL)
-                machine.first.wait(_BOOT_S)
+        with self._power:
+            for machine in self.machines:
+                self._kill(machine)
         self._switch.down(range(1, len(self.machines) + 1))
         for machine in self.machines:
             for mount in ("root/var/lib/docker", "root/var/lib/containerd", "root"):

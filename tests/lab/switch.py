@@ -98,6 +98,11 @@ class Switch:
             """,
         )
 
+    def unplug(self, number: int) -> None:
+        """Removes what `plug` has created."""
+        in_netns(self.place.switch, ["ip", "link", "del", f"p{number}"])
+        run(["ip", "netns", "del", self.netns(number)])
+
     def put_behind_nat(self, number: int, inner: str, *, mtu: int) -> None:
         """Gives the host's address to a router, which translates it 1:1 to `inner`, in a /24 on a link with this MTU.
 

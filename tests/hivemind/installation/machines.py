@@ -195,7 +195,7 @@ class Machine:
         text = script(str(self.root / "program.tar"), "10.0.0.1:7946")
         text = re.sub(r"(?<=[ =:\"])/(?=usr/|etc/|var/|run/|lib/|sbin)", f"{self.root}/", text)
         # These are the paths that it deletes.
-        for name in ("folder", "link", "settings", "data", "unit"):
+        for name in ("folder", "link", "settings", "data", "unit", "watcher_unit"):
             assert f"\n{name}={self.root}/" in text
         environment = {"PATH": str(self.root / "bin"), "ROOT": str(self.root)}
         command = [shell, "-s", "--", *options]

@@ -1,0 +1,180 @@
+"""The running daemon's side of a swap: it fetches and checks another node's program, and hands it to the watcher."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+
+from consensus.log import features
+from hivemind.installation import method, program, watcher
+from hivemind.installation.services import FETCH_PROGRAM, Installation, Swap, SwapRequest, SwapState
+from runtime import oom_scores
+from runtime.container_access import GatewayError
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+_LEAST_FREE_MIB = 400
+"""As in install.sh."""
+_PREPARE_S = 540.0
+"""Below the timeout of `BEGIN_SWAP`, so that no swap begins after its caller has given up."""
+_HERE = Path(__file__).parent
+
+
+class Swapper:
+    """Serves `INSTALLATION` and `BEGIN_SWAP`.
+
+    Args:
+        home: the folder of the running program; None unless the install script has put it there.
+    """
+
+    def __init__(self, nodes: Nodes, version: str, home: Path | None) -> None:
+        self._nodes = nodes
+        self._version = version
+        self._home = home
+        self._digest = ""
+        self._beginning = trio.Lock()
+
+    async def describe(self, _: None = None) -> Installation:
+        if not self._digest:
+            try:
+                self._digest = await trio.to_thread.run_sync(program.compute_digest)
+            except OSError as error:
+                raise GatewayError(f"the files of the program cannot be read: {error}") from error
+        return Installation(
+            method=method.find_method(),
+            version=self._version,
+            digest=self._digest,
+            feature_level=features.LEVEL,
+            obstacle=await self._find_obstacle(),
+            swap=await self._read_swap(),
+        )
+
+    async def begin(self, request: SwapRequest) -> Swap:
+        async with self._beginning:
+            own = await self.describe()
+            if own.swap is not None and not own.swap.state.is_final:
+                if own.swap.digest == request.digest and own.swap.state is SwapState.TRYING:
+                    return own.swap
+                raise GatewayError("another upgrade of this machine is under way")
+            if own.obstacle:
+                raise GatewayError(own.obstacle)
+            if own.digest == request.digest:
+                raise GatewayError("it runs this program already")
+            assert self._home is not None
+            try:
+                with trio.fail_after(_PREPARE_S):
+                    new = await self._prepare(self._home, request)
+                arguments = [str(new.parent), new.name, self._home.name, request.digest, str(method.COMMAND)]
+                await _run_script("watcher.py", "begin", *arguments, _find_config())
+            except trio.TooSlowError as error:
+                raise GatewayError(f"the program was not fetched and unpacked within {_PREPARE_S:g} s") from error
+            except OSError as error:
+                raise GatewayError(f"the program cannot be installed: {error}") from error
+            log.info("swap_begun", source=request.source, digest=request.digest, folder=str(new))
+            swap = await self._read_swap()
+            if swap is None:
+                raise GatewayError("the upgrade was ended on the machine")
+            return swap
+
+    async def _find_obstacle(self) -> str:
+        if self._home is None:
+            return "it was not installed by the install script"
+        try:
+            pid = await _run("systemctl", "show", "--property", "MainPID", "--value", watcher.SERVICE)
+        except (GatewayError, OSError) as error:
+            return f"systemd does not run its daemon: {error}"
+        if pid != str(os.getpid()) or not _find_config():
+            return f"its daemon does not run as {watcher.SERVICE}: see `hivemind admin install-service`"
+        if method.COMMAND.resolve().parent.parent != self._home.resolve():
+            return f"{method.COMMAND} is another program than its daemon runs: restart the daemon"
+        if (free_mib := shutil.disk_usage(self._home).free >> 20) < _LEAST_FREE_MIB:
+            return f"expected {_LEAST_FREE_MIB} MiB of free space in {self._home.parent}, got {free_mib} MiB"
+        return ""
+
+    async def _read_swap(self) -> Swap | None:
+        if self._home is None:
+            return None
+        try:
+            record = await trio.to_thread.run_sync(watcher.read_record, self._home.parent)
+        except watcher.SwapError as error:
+            raise GatewayError(str(error)) from error
+        if record is None:
+            return None
+        return msgspec.convert(record, Swap, from_attributes=True)
+
+    async def _prepare(self, home: Path, request: SwapRequest) -> Path:
+        """Put the program beside the running one, and return its folder."""
+        # Without a name, the archive is gone also if the daemon is killed.
+        with tempfile.TemporaryFile(dir=home.parent) as archive:
+            try:
+                async with self._nodes.call_streaming(request.source, FETCH_PROGRAM, None) as pieces:
+                    async for piece in pieces:
+                        await trio.to_thread.run_sync(archive.write, piece)
+            except GatewayError as error:
+                # As NodeUnreachable, the caller would take the source's failure for this node's.
+                raise GatewayError(f"the program cannot be fetched: {error}") from error
+            archive.flush()
+            path = f"/proc/{os.getpid()}/fd/{archive.fileno()}"
+            new = Path(await _run_script("unpack.py", str(home.parent), path))
+        try:
+            await _check(new, request)
+        except GatewayError:
+            # The next attempt would find the folder, and use it again.
+            if new != home:
+                await trio.to_thread.run_sync(shutil.rmtree, new)
+            raise
+        # Otherwise the new daemon compiles its modules while the cluster waits for it. Some libraries have files for
+        # other Pythons, so the exit status says nothing.
+        compile_all = oom_scores.unprotected([str(new / "bin/python"), "-I", "-m", "compileall", "-qq", f"{new}/lib"])
+        await trio.run_process(compile_all, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False)
+        if shutil.which("restorecon"):
+            # With SELinux, systemd starts no program with the label that the files have inherited.
+            await _run("restorecon", "-R", str(new))
+        return new
+
+
+async def _check(new: Path, request: SwapRequest) -> None:
+    """Raise GatewayError unless the files in `new` have the digest that was asked for."""
+    try:
+        # By the new program itself, since a later version may consist of other packages.
+        digest = await _run(str(new / "bin/python"), "-I", "-m", program.__name__, "--digest")
+    except GatewayError as error:
+        raise GatewayError(f"the program does not run on this machine: {error}") from error
+    if digest != request.digest:
+        raise GatewayError(f"expected the program {request.digest[:12]} from node {request.source}, got {digest[:12]}")
+
+
+def _find_config() -> str:
+    """Return the path of the settings in the daemon's command line, as its unit has it; "" if there is none."""
+    match sys.argv[1:]:
+        case ["daemon", "--config", path]:
+            return path
+        case _:
+            return ""
+
+
+async def _run_script(name: str, *arguments: str) -> str:
+    """Run a module of this package by the machine's Python, which may have pip, as install.sh does."""
+    return await _run(str(await trio.Path(sys.executable).resolve()), "-I", str(_HERE / name), *arguments)
+
+
+async def _run(*command: str) -> str:
+    """Return a command's output. Raises GatewayError with its last line of errors, and OSError."""
+    # systemctl would report its exit status to systemd as the daemon's.
+    env = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
+    done = await trio.run_process(
+        oom_scores.unprotected(command), capture_stdout=True, capture_stderr=True, check=False, env=env
+    )
+    if done.returncode != 0:
+        last = done.stderr.decode(errors="replace").strip().rpartition("\n")[2].removeprefix("error: ")
+        raise GatewayError(last or f"{command[0]} ended with status {done.returncode}")
+    return done.stdout.decode().strip()

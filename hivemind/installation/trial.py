@@ -1,0 +1,40 @@
+"""The new daemon's side of a swap: it shows the watcher that it is a member of its cluster again."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import structlog
+import trio
+
+from hivemind.installation import watcher
+
+log = structlog.get_logger()
+
+_BEAT_S = 1.0
+
+
+def is_on_trial(home: Path | None) -> bool:
+    """Whether the machine may still go back from the program in `home`."""
+    if home is None:
+        return False
+    try:
+        record = watcher.read_record(home.parent)
+    except watcher.SwapError as error:
+        # The watcher cannot read it either, and so goes nowhere.
+        log.warning("swap_unreadable", reason=str(error))
+        return False
+    return record is not None and not record.is_final and record.new == home.name
+
+
+async def send_heartbeats(home: Path, is_member: Callable[[], bool]) -> None:
+    """Write a heartbeat each second in which `is_member` holds. Returns when the trial is over. Raises OSError."""
+    for count in itertools.count():
+        if not await trio.to_thread.run_sync(is_on_trial, home):
+            return
+        if is_member():
+            await trio.Path(home.parent / watcher.HEARTBEAT).write_text(f"{os.getpid()} {count}")
+        await trio.sleep(_BEAT_S)

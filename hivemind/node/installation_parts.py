@@ -1,0 +1,48 @@
+"""The parts that give this node's program to other machines, and replace it by another node's."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from consensus.log import features
+from consensus.model.node import NodeStatus
+from hivemind.api_server.installer import Installer
+from hivemind.installation import method, trial
+from hivemind.installation.services import BEGIN_SWAP, FETCH_PROGRAM, INSTALLATION
+from hivemind.installation.swapper import Swapper
+from hivemind.node.core import NodeCore
+from runtime.supervision.supervisor import Part
+
+
+class InstallationParts:
+    """`refresh_facts` makes the node report its facts again."""
+
+    def __init__(self, core: NodeCore, *, refresh_facts: Callable[[], None]) -> None:
+        config = core.config
+        self._core = core
+        self._refresh_facts = refresh_facts
+        self._home = method.find_home()
+        self.installer = Installer(
+            config.data_dir, config.peer_port, core.fsm, core.facts, speaks_tls=config.speaks_tls
+        )
+        swapper = Swapper(core.nodes, core.facts.version, self._home)
+        core.nodes.serve(INSTALLATION, swapper.describe)
+        core.nodes.serve(BEGIN_SWAP, swapper.begin)
+        core.nodes.serve_streaming(FETCH_PROGRAM, self.installer.download)
+
+    def list_parts(self) -> list[Part]:
+        return [] if self._home is None else [Part("upgrade-trial", partial(self._pass_trial, self._home), False)]
+
+    async def _pass_trial(self, home: Path) -> None:
+        await trial.send_heartbeats(home, self._is_member)
+        if self._core.facts.feature_level < features.LEVEL:
+            self._refresh_facts()
+
+    def _is_member(self) -> bool:
+        """Whether the cluster has taken back this run of the daemon, which announces itself once its API serves."""
+        core = self._core
+        node = core.fsm.state.nodes.get(core.node_id)
+        is_back = node is not None and node.boot_id == core.boot_id and node.status is NodeStatus.READY
+        return is_back and core.raft.leader_id is not None

@@ -1,0 +1,104 @@
+"""Clusters of machines on which the install script has put this checkout, under a real systemd.
+
+with open_cluster(3, pack_checkout(tmp_path)) as lab:
+    install(lab.machine(1), vary(pack_checkout(tmp_path), tmp_path / "new.tar", NEWER))
+    lab.machine(1).shell("hivemind node ls")
+"""
+
+from __future__ import annotations
+
+import io
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from hivemind.installation.script import script
+from tests.e2e.installing import ROOT
+from tests.lab.debian import DebianLab, Machine, why_no_debian
+from tests.support.released import released_program
+
+PASSWORD = "the password of the lab"
+
+NEWER = {"hivemind/__init__.py": "\n# The next version.\n"}
+HIGHER_LEVEL = {"consensus/log/features.py": "\nLEVEL += 1\n"}
+
+
+def break_on(machine: Machine, fault: str = 'raise RuntimeError("this version is broken")') -> dict[str, str]:
+    """Return the change by which a daemon runs the statement `fault` at its start, but only on `machine`."""
+    return {"hivemind/node/run.py": f"\nif os.uname().nodename == {machine.name!r}:\n    {fault}\n"}
+
+
+def pack_checkout(folder: Path) -> Path:
+    """Return the archive of this checkout's program, which is packed into `folder` at the first call."""
+    return _pack(ROOT, folder / "checkout.tar.gz")
+
+
+def pack_release(folder: Path, release: str) -> Path:
+    """Return the archive of a released commit that has the install script."""
+    released_program(folder / release, release)
+    return _pack(folder / release, folder / f"{release}.tar.gz")
+
+
+def _pack(sources: Path, archive: Path) -> Path:
+    if not archive.exists():
+        command = [sys.executable, "-m", "hivemind.installation.program"]
+        archive.write_bytes(subprocess.run(command, cwd=sources, stdout=subprocess.PIPE, check=True).stdout)
+    return archive
+
+
+def vary(archive: Path, target: Path, endings: Mapping[str, str]) -> Path:
+    """Write another version of a program to `target`. `endings` has, by source file, the text to append to it."""
+    left = {f"program/{name}": text.encode() for name, text in endings.items()}
+    with tarfile.open(archive) as old, tarfile.open(target, "w") as new:
+        for entry in old:
+            data = old.extractfile(entry).read() + left.pop(entry.name, b"")
+            entry.size = len(data)
+            new.addfile(entry, io.BytesIO(data))
+    assert not left
+    return target
+
+
+def install(machine: Machine, archive: Path, options: str = "", *, check: bool = True) -> str:
+    """Run the install script with this program, and return what it prints."""
+    machine.copy(archive, "/root")
+    (machine.root / "root/install").write_text(script())
+    return machine.shell(f"sh install --program /root/{archive.name} {options} 2>&1", check=check)
+
+
+@contextmanager
+def open_cluster(size: int, archive: Path, *, docker: bool = False) -> Iterator[DebianLab]:
+    """Open a cluster whose nodes are named as its machines, and log in on each. Skips the test where it cannot run.
+
+    Without `docker`, the nodes have the process engine.
+    """
+    if (reason := why_no_debian()) is not None:
+        pytest.skip(reason)
+    with DebianLab(size) as lab:
+        first = lab.machine(1)
+        engine = f"runtime: {'docker' if docker else 'process'}\n"
+        for machine in lab.machines:
+            if machine is first:
+                entry = f"admin_password: {PASSWORD}\n"
+            else:
+                entry = f"join: {first.address}\ntoken: {_read_token(first)}\n"
+            (machine.root / "root/config.yaml").write_text(engine + entry)
+            install(machine, archive, "--config config.yaml")
+            if machine is first:
+                _log_in(first)
+        first.shell(f"hivemind wait --nodes {size}")
+        for machine in lab.machines[1:]:
+            _log_in(machine)
+        yield lab
+
+
+def _log_in(machine: Machine) -> None:
+    machine.shell(f"hivemind login --password '{PASSWORD}'")
+
+
+def _read_token(machine: Machine) -> str:
+    return machine.shell("hivemind cluster token").split()[0]
