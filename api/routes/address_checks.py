@@ -48,7 +48,8 @@ async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[
 async def _probe_lan(deps: Deps, state: State, row: FloatingAddress, candidates: list[str]) -> dict[str, str]:
     """Return why some of the candidates cannot hold the address, by node. Raises as `check_address` does."""
     results, silent = await _probe(deps, state, row, candidates)
-    if any(result.is_own for result in results.values()) and await _wait_for_release(deps, state, row.address):
+    is_used = any(result.is_own or result.used_by for result in results.values())
+    if is_used and await _wait_for_release(deps, state, row.address):
         results, silent = await _probe(deps, state, row, candidates)
     _refuse_used(row.address, results)
     reasons = {**silent, **{node_id: result.problem for node_id, result in results.items() if result.problem}}
@@ -66,8 +67,10 @@ async def _probe(
     """Return the results of the candidates that answer, and the errors of the others, both by node."""
 
     async def ask(node_id: str) -> ProbeResult | None:
-        request = ProbeRequest(row.address, row.interface)
-        return await deps.nodes.call(node_id, ADDRESS_PROBE, request) if node_id in candidates else None
+        if node_id not in candidates:
+            return None
+        result: ProbeResult = await deps.nodes.call(node_id, ADDRESS_PROBE, ProbeRequest(row.address, row.interface))
+        return result
 
     answers, problems = await ask_nodes(state, None, ask)
     results = {node_id: result for node_id, result in answers.items() if result is not None}

@@ -133,12 +133,13 @@ async def test_only_nodes_with_the_labels_count(world: Any, admin: Any) -> None:
     assert (item["status"], item["message"]) == ("unheld", "no node has its node labels")
 
 
+@pytest.mark.parametrize("found", [ProbeResult(is_own=True), ProbeResult(used_by="02:00:00:00:00:07")])
 @pytest.mark.parametrize(("is_released", "expected"), [(True, 201), (False, 409)])
 async def test_a_creation_waits_for_the_holder_of_a_deleted_address(
-    world: Any, admin: Any, autojump_clock: Any, is_released: bool, expected: int
+    world: Any, admin: Any, autojump_clock: Any, found: ProbeResult, is_released: bool, expected: int
 ) -> None:
     """`rm` returns before the holder has removed the address, so the probe of the next `create` finds it there."""
-    world.addresses.results["node-1"] = ProbeResult(interface="eth0", is_own=True)
+    world.addresses.results["node-1"] = found
     world.addresses.statuses["node-1"] = {ADDRESS: HELD}
 
     async def release() -> None:
