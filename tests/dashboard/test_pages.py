@@ -21,7 +21,7 @@ PAGES = [
     *(f"apps/web{tab}" for tab in ("", "/logs", "/terminal", "/revisions", "/settings")),
     "deploy/compose",
     "deploy?app=web",
-    *(f"network/{tab}" for tab in ("ports", "policies", "overlay", "services/web")),
+    *(f"network/{tab}" for tab in ("ports", "addresses", "policies", "overlay", "services/web")),
     *(f"users/{tab}" for tab in ("groups", "roles", "keys")),
     *("alerts/silences", "alerts/receivers", "events/audit", "images/nodes", "machines/pools", "machines/providers"),
 ]
