@@ -7,5 +7,6 @@ data_access.py      who may use secrets and config files in containers and route
 data_body.py        the values of secrets and the contents of config files in request bodies
 engine_warnings.py  warnings about what container engines make of a spec otherwise than its author may expect
 image_pins.py       resolves the images of a deploy to digests, once, at the node that receives the request
+port_warnings.py    warnings about ports of the mode `host`
 secret_values.py    compares the sealed values of secrets with given ones
 """

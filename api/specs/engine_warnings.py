@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.dispatch.call import Call
+from api.specs.port_warnings import warn_of_host_mode
 from api.views.guard_warnings import warn_of_placement
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import PROCESS, process_ignores
@@ -19,7 +20,8 @@ from consensus.queries.domains import get_domain_ports
 def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
     """Return the warnings about `spec` on the present nodes."""
     ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
-    return [*_warn_of_stored_variables(call, spec), *ignored, *warn_of_domain_ports(call, [spec])]
+    of_ports = [*warn_of_domain_ports(call, [spec]), *warn_of_host_mode(call.state, [spec])]
+    return [*_warn_of_stored_variables(call, spec), *ignored, *of_ports]
 
 
 def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:

@@ -12,6 +12,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
+from consensus.model.published_port import PublishMode
 from consensus.model.quantity import Memory
 from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
@@ -36,6 +37,7 @@ class PortView(Struct, frozen=True, kw_only=True, omit_defaults=True):
     service: str | None = None
     service_port: int | None = None
     host_address: str | None = None
+    mode: PublishMode = "ingress"
 
 
 class MountView(Struct, frozen=True, omit_defaults=True):
@@ -185,6 +187,7 @@ def port_views(ports: list[Port], task: Task | None = None) -> list[PortView]:
             service=None if port.service is None else short(port.service),
             service_port=port.service_port,
             host_address=port.host_address,
+            mode=port.mode,
         )
         for port in ports
     ]

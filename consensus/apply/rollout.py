@@ -6,6 +6,7 @@ The functions for the commands of deployments are in `deployment`. They and the 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -17,9 +18,9 @@ from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
 from consensus.apply.task import retire
 from consensus.apply.volume import provide_volumes
-from consensus.log.features import ENDING_APPS, MEASURED_STATES, RETURNS_TO_STANDBY
+from consensus.log.features import ENDING_APPS, MEASURED_STATES, PUBLISH_MODES, RETURNS_TO_STANDBY
 from consensus.model.app import App, Revision, Standby
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
@@ -78,9 +79,11 @@ def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
     return [target]
 
 
-def alike(one: AppSpec, other: AppSpec) -> bool:
+def alike(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Whether replicas of one spec are also valid replicas of the other."""
     same = {name: getattr(one, name) for name in _NOT_OF_REPLICAS}
+    if state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(one.ports, other.ports):
+        same["ports"] = one.ports
     return without_live_pins(one) == without_live_pins(replace(other, **same))
 
 
@@ -89,7 +92,15 @@ def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
 
     A route that moves to another port needs new replicas: it then stays where it works until they listen there.
     """
-    return alike(before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
+    return alike(state, before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
+
+
+def _differ_only_on_nodes(before: Sequence[Port], after: Sequence[Port]) -> bool:
+    """Whether the ports are equal except for `mode` and `host_address`, which no container knows."""
+    return len(before) == len(after) and all(
+        old == new or old == replace(new, mode=old.mode, host_address=old.host_address)
+        for old, new in zip(before, after, strict=True)
+    )
 
 
 def is_only_watched(state: State, deployment: Deployment) -> bool:
@@ -171,7 +182,9 @@ def _order_snapshots(
     list_volumes = update_snapshot.list_reached_volumes if hook else update_snapshot.list_covered_volumes
     volumes = list_volumes(draft.state, app, specs)
     earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
-    is_repair = bool(volumes) and (bool(app.failed_rollout) or any(alike(spec, specs[0]) for spec in earlier))
+    is_repair = bool(volumes) and (
+        bool(app.failed_rollout) or any(alike(draft.state, spec, specs[0]) for spec in earlier)
+    )
     for volume in volumes:
         if deployment.reason:
             update_snapshot.extend_due(draft, volume, app, revisions)
@@ -272,7 +285,7 @@ def take_over(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         standby = Standby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
     if deployment.in_place:
         target = target_spec(app, deployment)
-        spec = replace(spec, **{name: getattr(target, name) for name in (*_NOT_OF_REPLICAS, *_WITH_LIVE_PINS)})
+        spec = replace(spec, **{name: getattr(target, name) for name in (*_NOT_OF_REPLICAS, *_WITH_LIVE_PINS, "ports")})
     app = replace(app, standby=standby)
     reason = f"{deployment.id}: {deployment.reason or spec.image}"
     before = set_spec(draft, app, spec.sized(deployment.replicas), new, reason)
@@ -339,7 +352,7 @@ def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> De
     provide_volumes(draft, spec)
     app = replace(app, rollout=deployment.id, standby=standby)
     deployment = _put_rolling_back(draft, deployment, reason)
-    same = deployment.new_revision == app.revision and alike(app.spec, spec)
+    same = deployment.new_revision == app.revision and alike(draft.state, app.spec, spec)
     set_spec(draft, app, spec, app.revision if same else old, f"{deployment.id} rolled back")
     return deployment
 

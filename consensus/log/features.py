@@ -185,6 +185,8 @@ BACKUP_ADVICE = 4
 """From this level on, the alert about a backup names the command that repeats it."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
+PUBLISH_MODES = 4
+"""From this level on, ports have a `mode`, and a change of only that or of `host_address` replaces no replica."""
 MEASURED_STATES = 4
 """From this level on, replicas wait for their ports, those without a check have the health `none`, and deployments are
 watched after their promotion, during which a further one may begin."""
@@ -340,6 +342,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Port, "service"): 3,
     (Port, "service_port"): 3,
     (Port, "host_address"): 3,
+    (Port, "mode"): PUBLISH_MODES,
+    (ServicePort, "mode"): PUBLISH_MODES,
     (Network, "service_range"): 3,
     (HealthCheck, "disable"): 3,
     (HealthCheck, "grpc"): 3,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.autoscale import Autoscaled
@@ -107,5 +106,5 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.spec.has_alias(service):
             # Only the own service publishes them.
             own = self.ports_in(self.service_name, spec)
-            ports += [replace(port, host_port=None, host_address=None) for port in own]
+            ports += [port.unpublished for port in own]
         return ports

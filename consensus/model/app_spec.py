@@ -15,7 +15,7 @@ from consensus.model.health_check import HealthCheck, PortName
 from consensus.model.http_route import HttpRoute, route_problems
 from consensus.model.namespace import Name, Reference, short
 from consensus.model.node import HostPort
-from consensus.model.published_port import PublishedPort, canonical, check_host_address
+from consensus.model.published_port import PublishedPort, PublishMode, canonical, check_host_address
 from consensus.model.quantity import Duration, duration_problems, duration_s, unreadable
 from consensus.model.restart import RestartPolicy
 from consensus.model.strategy import ONE_TEST, ABTesting, Amount, Strategy, amount
@@ -43,6 +43,9 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         service: the service that has this port, by default that of the app. It is created if it does not exist.
         service_port: the port of the service's virtual address, by default `container_port`.
         host_address: publish `host_port` only at this address, such as ``127.0.0.1``, on the nodes that have it.
+            ``0.0.0.0`` publishes it without IPv6.
+        mode: with `host`, a node leads `host_port` only to its own replicas, which then see the client's address. Nodes
+            without a replica refuse connections.
     """
 
     container_port: PortNumber
@@ -52,6 +55,7 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     service: Reference | None = None
     service_port: PortNumber | None = None
     host_address: str | None = None
+    mode: PublishMode = "ingress"
 
     @property
     def number_in_service(self) -> int:
@@ -64,6 +68,11 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         if self.host_port is None:
             return None
         return PublishedPort(self.host_port, self.protocol, canonical(self.host_address))
+
+    @property
+    def unpublished(self) -> Port:
+        """The same port of the container and of its service, without a port of the nodes."""
+        return replace(self, host_port=None, host_address=None, mode="ingress")
 
 
 class VirtualPort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -262,6 +271,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
 
     @cached_property
+    def has_host_mode(self) -> bool:
+        """Whether a port is published only on the nodes of the replicas."""
+        return any(port.mode == "host" for port in self.ports)
+
+    @cached_property
     def bound_ports(self) -> frozenset[HostPort]:
         """The ports that each replica takes on its node, because it has the node's network."""
         if self.network_mode != "host":
@@ -389,6 +403,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 continue
             if front is None and port.host_address is not None:
                 yield f"ports[{i}].host_port", "required with host_address"
+            elif front is None and port.mode == "host":
+                yield f"ports[{i}].host_port", "required with mode host"
             elif front is not None:
                 key = HostPort(front.host_port, front.protocol)
                 others = published.setdefault(key, set())

@@ -5,10 +5,16 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 from functools import lru_cache
+from typing import Literal
 
 from msgspec import Struct
 
 from consensus.model.urls import parse_address
+
+PublishMode = Literal["ingress", "host"]
+"""Whether a node leads clients to the replicas of all nodes, or only to its own. The names are those of Docker."""
+ALL_IPV4 = "0.0.0.0"
+"""As the address of a published port: all IPv4 addresses of a node, and none of IPv6."""
 
 
 class PublishedPort(Struct, frozen=True, order=True):

@@ -17,6 +17,7 @@ from msgspec import Meta, Struct, field
 from consensus.model.health_check import PortName, ProbePort
 from consensus.model.namespace import DEFAULT
 from consensus.model.network import DEFAULT_SERVICE_RANGE
+from consensus.model.published_port import PublishMode
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.workload import PortNumber
 
@@ -71,12 +72,14 @@ class ServicePort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     Attributes:
         target_port: the port of the endpoints, by default `port`. A name means the port that each app calls so.
         host_port: the port under which every node publishes it; by default it is not published.
+        mode: with `host`, a node leads `host_port` only to its own replicas, which then see the client's address.
     """
 
     port: PortNumber
     target_port: PortNumber | PortName | None = None
     host_port: PortNumber | None = None
     protocol: Protocol = "tcp"
+    mode: PublishMode = "ingress"
 
     @property
     def target(self) -> int | str:
@@ -131,6 +134,8 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield "session_timeout", str(error)
         seen: set[tuple[str, int, str]] = set()
         for i, port in enumerate(self.ports or ()):
+            if port.mode == "host" and port.host_port is None:
+                yield f"ports[{i}].host_port", "required with mode host"
             for name, number in (("port", port.port), ("host_port", port.host_port)):
                 if number is not None and (name, number, port.protocol) in seen:
                     yield f"ports[{i}].{name}", f"{number}/{port.protocol} is listed twice"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
@@ -36,6 +37,12 @@ def is_named_as_in_docker(state: State, spec: AppSpec, service: str) -> bool:
     """Return whether replicas of `spec` have the name of `service` from their start, and not only while they serve."""
     is_asked = spec.own_endpoint_mode is not None and spec.find_virtual_service(service) is None
     return is_asked and state.feature_level >= STABLE_ADDRESSES
+
+
+def is_reached_at_own_nodes(state: State, app: App) -> bool:
+    """Return whether a port of the app or of its services has the mode `host`, so that clients depend on its nodes."""
+    services = (state.services[name] for name in app.service_names if name in state.services)
+    return app.spec.has_host_mode or any(port.mode == "host" for service in services for port in service.ports)
 
 
 def is_endpoint(state: State, task: Task, service: str) -> bool:

@@ -35,6 +35,7 @@ from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.reporter import overlay_reporter
 from runtime.network.port_reporter import PortReporter, ports_in_use
 from runtime.node.conditions import NodeConditions
+from runtime.proxy.ports import addresses_of
 from runtime.supervision.supervisor import Part
 
 
@@ -72,7 +73,7 @@ class NetworkParts:
             fsm=traffic,
             peers=channel,
             rng=core.rng,
-            config=MeshConfig(bind_address=config.bind),
+            config=MeshConfig(bind_address="::" if "::" in addresses_of(config.bind) else config.bind),
             local_overlay=local_overlay,
             closed=ClosedPorts(conditions, lambda port: fsm.state.find_publisher(port)),
         )

@@ -6,6 +6,9 @@ from msgspec import Struct
 
 from consensus.model.published_port import PublishedPort
 
+ALL_IPV6 = "::"
+"""The address of the second socket of a port that is published at all addresses. No route has a frontend with it."""
+
 
 class ServiceAddress(Struct, frozen=True, order=True):
     """One port of a service's virtual IP address."""

@@ -19,6 +19,7 @@ from consensus.model.published_port import PublishedPort
 from consensus.steps import split_work
 from runtime.backoff import Backoff
 from runtime.network import reply_source
+from runtime.network.frontends import ALL_IPV6
 from runtime.network.host_ports import ports_listened_on
 from runtime.network.open_files import FileBudget
 from runtime.network.tcp_port import IP_FREEBIND
@@ -26,7 +27,7 @@ from runtime.network.tcp_port import IP_FREEBIND
 log = structlog.get_logger()
 
 Place = tuple[str, str]
-"""A protocol, and an address at which ports are published ("" for all)."""
+"""A protocol, and an address at which ports are published: "" for the daemon's own, or `ALL_IPV6`."""
 _BACKLOG = 512
 _READY_PER_STEP = 64
 _SOCKET_WORK = 10
@@ -86,7 +87,7 @@ class GroupSockets:
         self._ready = ready
         self._report = report
         self._wanted: Mapping[Place, Set[int]] = {}
-        self._open: dict[Place, dict[int, list[socket.socket]]] = {}
+        self._open: dict[Place, dict[int, socket.socket]] = {}
         self._by_descriptor: dict[int, tuple[PublishedPort, socket.socket]] = {}
         self._changed = trio.Event()
         self._closed_some = trio.Event()
@@ -140,8 +141,9 @@ class GroupSockets:
             wanted = self._wanted
             await self._close_except(wanted, poller)
             closed: list[ClosedPortSet] = []
-            for place, numbers in wanted.items():
-                closed += await self._open_missing(place, numbers, poller)
+            # IPv6 gets the open files that IPv4 leaves.
+            for place in sorted(wanted, key=lambda place: place[1] == ALL_IPV6):
+                closed += await self._open_missing(place, wanted[place], poller)
             self._report(closed, await self._find_taken(closed))
             with trio.move_on_after(self._backoff.next_s() if closed else float("inf")):
                 await self._changed.wait()
@@ -158,13 +160,12 @@ class GroupSockets:
         self._closed_some.set()
         self._closed_some = trio.Event()
 
-    def _close(self, sockets: Iterable[socket.socket], poller: select.epoll) -> None:
-        for each in sockets:
-            # A child process that is being started has a copy, which would keep the socket in the poller.
-            poller.unregister(each)
-            del self._by_descriptor[each.fileno()]
-            each.close()
-            self._files.give_back(1)
+    def _close(self, opened: socket.socket, poller: select.epoll) -> None:
+        # A child process that is being started has a copy, which would keep the socket in the poller.
+        poller.unregister(opened)
+        del self._by_descriptor[opened.fileno()]
+        opened.close()
+        self._files.give_back(1)
 
     async def _open_missing(self, place: Place, numbers: Set[int], poller: select.epoll) -> list[ClosedPortSet]:
         sockets = self._open.setdefault(place, {})
@@ -179,23 +180,12 @@ class GroupSockets:
             await trio.lowlevel.checkpoint()
         return [ClosedPortSet(place, code, frozenset(numbers)) for code, numbers in failed.items()]
 
-    def _open_port(self, port: PublishedPort, poller: select.epoll) -> list[socket.socket]:
-        """One socket for each address family. Raises OSError."""
-        host = port.address or self._bind_address
-        sockets: list[socket.socket] = []
-        try:
-            for each in (host, "0.0.0.0") if host == "::" else (host,):
-                sockets.append(self._open_watched(each, port, poller))
-        except OSError:
-            self._close(sockets, poller)
-            raise
-        return sockets
-
-    def _open_watched(self, host: str, port: PublishedPort, poller: select.epoll) -> socket.socket:
+    def _open_port(self, port: PublishedPort, poller: select.epoll) -> socket.socket:
+        """Raises OSError."""
         self._files.take(1, for_group=True)
         opened = None
         try:
-            opened = open_socket(host, port.host_port, port.protocol)
+            opened = open_socket(port.address or self._bind_address, port.host_port, port.protocol)
             poller.register(opened, select.EPOLLIN)
         except OSError:
             if opened is not None:
@@ -206,10 +196,15 @@ class GroupSockets:
         return opened
 
     async def _find_taken(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
-        """A port that is in use may be the source port of a connection, to which the kernel's rules do no harm."""
+        """A port that is in use may be the source port of a connection, to which the kernel's rules do no harm.
+
+        Neither do they to a program that has the port only for IPv6.
+        """
         taken: set[PublishedPort] = set()
         for ports in closed:
             protocol, address = ports.place
+            if address == ALL_IPV6:
+                continue
             try:
                 numbers = await trio.to_thread.run_sync(
                     ports_listened_on, address or self._bind_address, protocol, ports.numbers.__contains__

@@ -4,6 +4,9 @@ Listeners follow this node's copy of the State. A port held by another program i
 until it can be opened or is no longer published.
 
 A single port has a task of its own. Groups of ports share one (`port_groups`).
+
+A port at all addresses has a second listener for IPv6, at `ALL_IPV6`. That one is opened, retried and reported by
+itself, so that IPv4 works on a machine where IPv6 does not.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.model.published_port import PublishedPort
+from consensus.model.published_port import ALL_IPV4, PublishedPort
 from consensus.replica.state_machine import StateMachine
 from consensus.steps import Steps
 from consensus.store.state import State
@@ -31,6 +34,7 @@ from runtime.network.balancer import Balancer
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dial import SERVICE, Dialer, MeshServer
 from runtime.network.frontends import (
+    ALL_IPV6,
     Frontend,
     PortGroup,
     ServiceAddress,
@@ -50,7 +54,7 @@ from runtime.network.port_groups import PortGroups
 from runtime.network.route_table import RouteTable, affects_routes
 from runtime.network.routes import Route, shift_backend
 from runtime.network.tcp_port import Aim, Allows, TcpPort, listen_tcp
-from runtime.network.udp_port import UdpPort, bind_udp
+from runtime.network.udp_port import UdpPort
 from runtime.peers.channel import PeerStreams
 from runtime.supervision.restarts import keep_running
 
@@ -63,7 +67,7 @@ class MeshConfig(Struct, frozen=True, kw_only=True):
     """The settings of published ports.
 
     Attributes:
-        bind_address: the address on which published ports are opened.
+        bind_address: the address on which published ports are opened; ``::`` for all of IPv4 and IPv6.
         max_connections: concurrent connections per port; more of them wait in the kernel's backlog. Also the most
             connections or UDP clients of a group of ports, which refuses more.
         idle_s: close a connection after this long without data.
@@ -118,13 +122,15 @@ class Mesh:
         self._fsm = fsm
         self._config = config or MeshConfig()
         self._is_everywhere = ipaddress.ip_address(self._config.bind_address).is_unspecified
+        self._has_ipv6 = self._config.bind_address == ALL_IPV6
+        self._address = ALL_IPV4 if self._has_ipv6 else self._config.bind_address
         self._floating = AddressChanges(fsm)
         self._uncovered: tuple[str, ...] = ()
         self._rng = rng
         self._local_overlay = local_overlay
         self._overlay: LocalOverlay | None = None
         self._policies = PolicyCheck(node_id)
-        self._table = RouteTable()
+        self._table = RouteTable(node_id)
         self._touched_apps: set[str] = set()
         self._node_id = node_id
         self._dialer = Dialer(node_id, peers)
@@ -189,13 +195,13 @@ class Mesh:
         finally:
             self._fsm.off_touch(self._touch)
             # The listeners have ended with the nursery, so a new run opens all ports again.
-            self._table, self._listeners, self._overlay = RouteTable(), {}, None
+            self._table, self._listeners, self._overlay = RouteTable(self._node_id), {}, None
             self._groups = self._make_groups()
             for frontend in list(self.problems):
                 self._clear_problem(frontend)
 
     def _make_groups(self) -> PortGroups:
-        address, set_taken = self._config.bind_address, self._set_taken_in_groups
+        address, set_taken = self._address, self._set_taken_in_groups
         return PortGroups(address, self._files, self._make_backoff(), closed=self._closed, set_taken=set_taken)
 
     def _make_backoff(self) -> Backoff:
@@ -214,7 +220,7 @@ class Mesh:
         overlay = self._local_overlay(state, self._node_id)
         if overlay != self._overlay:
             if _gateway(overlay) != _gateway(self._overlay):
-                self._close([port for port in self._listeners if not isinstance(port, PublishedPort) or port.address])
+                self._close([port for port in self._listeners if _has_gateway_socket(port)])
             self._overlay = overlay
             changed |= self._table.routes.keys()
         if (uncovered := list_uncovered(state, (self._config.bind_address,))) != self._uncovered:
@@ -223,7 +229,11 @@ class Mesh:
         if groups := [frontend for frontend in changed if isinstance(frontend, PortGroup)]:
             self._update_groups(groups, nursery)
         for frontend in changed:
-            self._update_listener(frontend, self._table.routes.get(frontend), nursery)
+            route = self._table.routes.get(frontend)
+            self._update_listener(frontend, route, nursery)
+            if isinstance(frontend, PublishedPort) and not frontend.address:
+                second = PublishedPort(frontend.host_port, frontend.protocol, ALL_IPV6)
+                self._update_listener(second, route if self._serves_ipv6(frontend, route) else None, nursery)
             yield
         if groups:
             for frontend in self._find_gateway_clashes():
@@ -237,8 +247,16 @@ class Mesh:
                 self._groups.remove(group)
             else:
                 in_kernel = self._overlay is not None and is_redirected(group)
-                self._groups.put(group, route, partial(self._make_group_proxy, group, nursery), in_kernel=in_kernel)
+                make = partial(self._make_group_proxy, group, nursery)
+                self._groups.put(
+                    group, route, make, in_kernel=in_kernel, has_ipv6=self._serves_ipv6(group.first, route)
+                )
         self._groups.commit()
+
+    def _serves_ipv6(self, port: SinglePort, route: Route | None) -> bool:
+        """Whether `port` has a second socket, for all addresses of IPv6."""
+        is_everywhere = isinstance(port, PublishedPort) and not port.address
+        return self._has_ipv6 and is_everywhere and route is not None and not route.exposure.is_ipv4_only
 
     def _make_group_proxy(self, group: PortGroup, nursery: trio.Nursery) -> tuple[Balancer, GroupProxy]:
         balancer = self._make_balancer()
@@ -263,7 +281,7 @@ class Mesh:
             frontend
             for frontend, port in self.proxied.items()
             if frontend in self._listeners and sockets.wants(port, frontend.protocol)
-            if not isinstance(frontend, PublishedPort) or frontend.address
+            if _has_gateway_socket(frontend)
         ]
 
     def _update_listener(self, frontend: Frontend, route: Route | None, nursery: trio.Nursery) -> None:
@@ -285,7 +303,12 @@ class Mesh:
 
         A daemon that listens on a single address publishes no port at another one, except at a floating address. The
         listener of a group is its one socket at the gateway, to which the kernel redirects all its ports.
+
+        A port of the mode `host` stays closed without a replica on this node, so that the kernel refuses clients, and
+        their load balancers notice it.
         """
+        if route.exposure.is_local and not route.backends:
+            return False
         if isinstance(frontend, PortGroup):
             is_proxied = self._overlay is not None and not kernel_can_balance(route, self._overlay)
             return is_proxied and is_redirected(frontend) and self._needs_proxy(frontend.first, route)
@@ -332,17 +355,16 @@ class Mesh:
 
     async def _serve_udp(self, frontend: SinglePort, listener: _Listener) -> None:
         if isinstance(frontend, ServiceAddress):
-            sockets = [trio.socket.from_stdlib_socket(self._open_at_gateway(frontend))]
+            opened = self._open_at_gateway(frontend)
         else:
-            sockets = await bind_udp(*self._bind_address(frontend))
+            opened = open_socket(*self._bind_address(frontend), "udp")
         udp = self._udp(frontend, listener.balancer)
 
         async def serve_at(address: str) -> None:
-            await _run_all(partial(udp.serve, each) for each in await bind_udp(address, port_number(frontend)))
+            await udp.serve(trio.socket.from_stdlib_socket(open_socket(address, port_number(frontend), "udp")))
 
-        with self._opened(frontend, sockets[0].getsockname()[1]):
-            more = self._list_floating_tasks(frontend, serve_at)
-            await _run_all([*(partial(udp.serve, each) for each in sockets), *more])
+        with trio.socket.from_stdlib_socket(opened) as own, self._opened(frontend, own.getsockname()[1]):
+            await _run_all([partial(udp.serve, own), *self._list_floating_tasks(frontend, serve_at)])
 
     async def _serve_tcp(self, frontend: SinglePort, listener: _Listener, nursery: trio.Nursery) -> None:
         with ExitStack() as opened:
@@ -350,7 +372,7 @@ class Mesh:
             for each in listeners:
                 opened.enter_context(each.socket)
             # Firewalls let connections pass that the kernel redirects to the gateway address.
-            if isinstance(frontend, ServiceAddress) or (frontend.address and self._overlay is not None):
+            if isinstance(frontend, ServiceAddress) or (_has_gateway_socket(frontend) and self._overlay is not None):
                 gateway = opened.enter_context(trio.socket.from_stdlib_socket(self._open_at_gateway(frontend)))
                 listeners.insert(0, trio.SocketListener(gateway))
             tcp = self._tcp(frontend, listener.balancer)
@@ -386,8 +408,7 @@ class Mesh:
     def _counted(self, frontend: Frontend) -> Iterator[None]:
         """Counts the sockets of `frontend` as open files. Raises OSError if there is no room for them."""
         port = first_port(frontend)
-        has_two = isinstance(port, PublishedPort) and (port.address or self._config.bind_address == "::")
-        count = 2 if has_two else 1
+        count = 2 if isinstance(port, PublishedPort) and _has_gateway_socket(port) else 1
         self._files.take(count)
         try:
             yield
@@ -411,7 +432,7 @@ class Mesh:
 
     def _bind_address(self, frontend: Frontend) -> tuple[str, int]:
         if isinstance(frontend, PublishedPort):
-            return frontend.address or self._config.bind_address, frontend.host_port
+            return frontend.address or self._address, frontend.host_port
         return _gateway(self._overlay), 0
 
     def _allows(self, frontend: Frontend) -> Allows:
@@ -437,7 +458,9 @@ class Mesh:
         """Whether the first socket of `frontend` also accepts connections to the gateway address of the overlay."""
         if not isinstance(frontend, PublishedPort):
             return True
-        return frontend.protocol == "tcp" and (self._overlay is not None if frontend.address else self._is_everywhere)
+        if frontend.address:
+            return frontend.protocol == "tcp" and _has_gateway_socket(frontend) and self._overlay is not None
+        return frontend.protocol == "tcp" and self._is_everywhere
 
     def _set_proxied(self, frontend: Frontend, port: int | None) -> None:
         if port is not None:
@@ -452,7 +475,8 @@ class Mesh:
             address, _ = self._bind_address(frontend)
             log.warning("port_not_open", port=str(frontend), address=address, reason=str(error))
         self.problems[frontend] = str(error)
-        self._set_taken(frontend, taken=error.errno == errno.EADDRINUSE)
+        is_second = isinstance(frontend, PublishedPort) and frontend.address == ALL_IPV6
+        self._set_taken(frontend, taken=error.errno == errno.EADDRINUSE and not is_second)
         if self._closed is not None and isinstance(frontend, PublishedPort):
             self._closed.failed(frontend, error)
 
@@ -487,12 +511,17 @@ class Mesh:
         self._taken_changed = trio.Event()
 
 
+def _has_gateway_socket(frontend: Frontend) -> bool:
+    """Whether the listener of `frontend` may have a socket of its own at the gateway address of the overlay."""
+    return not isinstance(frontend, PublishedPort) or frontend.address not in ("", ALL_IPV6)
+
+
 def _gateway(overlay: LocalOverlay | None) -> str:
     return "" if overlay is None else overlay.gateway
 
 
 async def _run_all(tasks: Iterable[Callable[[], Awaitable[None]]]) -> None:
-    """Run `tasks` concurrently; there is one per address family."""
+    """Run `tasks` concurrently; there is one per socket."""
     async with trio.open_nursery() as nursery:
         for task in tasks:
             nursery.start_soon(task)

@@ -106,8 +106,11 @@ class PolicyCheck:
             return False
         if not state.network_policies:
             return True
+        if ":" in client and ipaddress.ip_address(client).is_link_local:
+            # It may be any container of this node: their link-local addresses are not known.
+            return False
         if self._indexed.tasks is not state.tasks:
-            self._by_address = {address: task for task in state.tasks.values() if (address := task.addresses[0])}
+            self._by_address = {address: task for task in state.tasks.values() for address in task.addresses if address}
         if self._indexed.network_policies is not state.network_policies:
             self._policies = [policy.everywhere for policy in state.network_policies.values()]
         self._indexed, policies = state, self._policies
@@ -138,7 +141,8 @@ class PolicyCheck:
     def _list_starting(self, state: State, client: str) -> list[Task]:
         """The tasks of this node whose containers may have the unknown address `client`."""
         node = state.nodes.get(self._node_id)
-        if node is None or node.subnet is None or ipaddress.ip_address(client) not in parsed_subnet(node.subnet):
+        subnets = () if node is None else (node.subnet, node.subnet6)
+        if not any(subnet and ipaddress.ip_address(client) in parsed_subnet(subnet) for subnet in subnets):
             return []
         return [task for task in state.list_node_tasks(self._node_id) if task.awaits_address]
 

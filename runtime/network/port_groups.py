@@ -13,7 +13,7 @@ from consensus.model.published_port import PublishedPort
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
 from runtime.network.closed_ports import ClosedPorts
-from runtime.network.frontends import PortGroup
+from runtime.network.frontends import ALL_IPV6, PortGroup
 from runtime.network.group_proxy import GroupProxy
 from runtime.network.group_sockets import ClosedPortSet, GroupSockets, Place
 from runtime.network.open_files import FileBudget
@@ -29,6 +29,7 @@ class _Served:
         self.balancer = balancer
         self.proxy = proxy
         self.in_kernel = False
+        self.has_ipv6 = False
 
 
 class PortGroups:
@@ -64,13 +65,23 @@ class PortGroups:
             served.proxy.take(gateway)
 
     def put(
-        self, group: PortGroup, route: Route, make: Callable[[], tuple[Balancer, GroupProxy]], *, in_kernel: bool
+        self,
+        group: PortGroup,
+        route: Route,
+        make: Callable[[], tuple[Balancer, GroupProxy]],
+        *,
+        in_kernel: bool,
+        has_ipv6: bool,
     ) -> None:
-        """Serves `group` by `route` from the next `commit` on. `make` is called if the group is new."""
+        """Serves `group` by `route` from the next `commit` on. `make` is called if the group is new.
+
+        `has_ipv6`: whether its ports have second sockets, at `ALL_IPV6`.
+        """
         if group not in self._served:
             self._served[group] = _Served(*make())
         self._served[group].balancer.set_route(route)
         self._served[group].in_kernel = in_kernel
+        self._served[group].has_ipv6 = has_ipv6
 
     def remove(self, group: PortGroup) -> None:
         if (served := self._served.pop(group, None)) is not None:
@@ -82,6 +93,8 @@ class PortGroups:
         for group, served in self._served.items():
             if isinstance(group.first, PublishedPort):
                 self._published.setdefault((group.protocol, group.first.address), []).append(served)
+            if served.has_ipv6:
+                self._published.setdefault((group.protocol, ALL_IPV6), []).append(served)
         self.sockets.want({place: _numbers(groups) for place, groups in self._published.items()})
 
     async def run(self) -> None:
@@ -111,6 +124,8 @@ class PortGroups:
             self._closed.failed_in_groups(part for ports in closed for part in self._unreachable(ports, taken))
 
     def _unreachable(self, ports: ClosedPortSet, taken: Iterable[PublishedPort]) -> list[ClosedPortSet]:
+        if ports.place[1] == ALL_IPV6:
+            return [ports]
         held = ports.numbers & {port.host_port for port in taken if (port.protocol, port.address) == ports.place}
         redirected = _numbers(served for served in self._published.get(ports.place, ()) if served.in_kernel)
         closed_set = partial(ClosedPortSet, ports.place)

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.published_port import PublishedPort, check_host_address
+from consensus.model.published_port import ALL_IPV4, PublishedPort, check_host_address
 from consensus.model.service import Service, ServicePort
 from consensus.steps import Steps, split_work
 from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort
@@ -29,6 +29,23 @@ _Shifts = tuple[int | None, ...]
 """For each variant, the container port minus the port of the frontend; None if the variant does not serve it."""
 
 
+class Exposure(Struct, frozen=True):
+    """How the nodes publish a port.
+
+    Attributes:
+        is_local: whether each node leads it only to its own replicas, as the mode `host` asks.
+        is_ipv4_only: whether it stays closed for IPv6, although it is published at all addresses.
+    """
+
+    is_local: bool = False
+    is_ipv4_only: bool = False
+
+
+_Lead = tuple[_Shifts, ServicePort | None, Exposure]
+"""Where a port leads; see `LaidOutPort`."""
+_USUAL = Exposure()
+
+
 class LaidOutPort(Struct, frozen=True):
     """A frontend and where it leads.
 
@@ -40,6 +57,7 @@ class LaidOutPort(Struct, frozen=True):
     frontend: Frontend
     targets: tuple[int | None, ...]
     external: ServicePort | None = None
+    exposure: Exposure = _USUAL
 
 
 class _Targets:
@@ -102,7 +120,7 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOut
     targets = [_Targets(*variant) for variant in variants]
     for each in targets:
         yield from each.read(service)
-    leads: dict[_Key, tuple[_Shifts, ServicePort | None]] = {}
+    leads: dict[_Key, _Lead] = {}
     for app in (app for app, spec in variants if spec is app.spec):
         for piece in split_work(app.ports_in(service.name, app.spec), weight=len(targets)):
             for port in piece:
@@ -116,19 +134,17 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOut
 
 
 def _add_app_port(
-    leads: dict[_Key, tuple[_Shifts, ServicePort | None]],
-    service: Service,
-    app: App,
-    port: Port,
-    targets: Sequence[_Targets],
+    leads: dict[_Key, _Lead], service: Service, app: App, port: Port, targets: Sequence[_Targets]
 ) -> None:
     if (published := port.published) is not None and _may_open(app, published):
         found = [each.find_published(port, published) if each.app is app else None for each in targets]
-        leads[False, published.address, port.protocol, published.host_port] = _shifts(found, published.host_port), None
+        exposure = Exposure(is_local=port.mode == "host", is_ipv4_only=port.host_address == ALL_IPV4)
+        lead = _shifts(found, published.host_port), None, exposure
+        leads[False, published.address, port.protocol, published.host_port] = lead
     number = port.number_in_service
     key = True, service.virtual_ip, port.protocol, number
     if service.virtual_ip and key not in leads:
-        leads[key] = _shifts([each.in_service.get((number, port.protocol)) for each in targets], number), None
+        leads[key] = _shifts([each.in_service.get((number, port.protocol)) for each in targets], number), None, _USUAL
 
 
 def _may_open(app: App, published: PublishedPort) -> bool:
@@ -142,28 +158,26 @@ def _may_open(app: App, published: PublishedPort) -> bool:
 
 
 def _add_service_port(
-    leads: dict[_Key, tuple[_Shifts, ServicePort | None]],
-    service: Service,
-    port: ServicePort,
-    targets: Sequence[_Targets],
+    leads: dict[_Key, _Lead], service: Service, port: ServicePort, targets: Sequence[_Targets]
 ) -> None:
     found = [each.find_target(port) for each in targets]
     external = port if service.endpoints else None
     if port.host_port is not None:
-        leads[False, "", port.protocol, port.host_port] = _shifts(found, port.host_port), external
+        exposure = Exposure(is_local=port.mode == "host")
+        leads[False, "", port.protocol, port.host_port] = _shifts(found, port.host_port), external, exposure
     if service.virtual_ip:
-        leads[True, service.virtual_ip, port.protocol, port.port] = _shifts(found, port.port), external
+        leads[True, service.virtual_ip, port.protocol, port.port] = _shifts(found, port.port), external, _USUAL
 
 
 def _shifts(container_ports: Sequence[int | None], number: int) -> _Shifts:
     return tuple([None if port is None else port - number for port in container_ports])
 
 
-def _group(leads: dict[_Key, tuple[_Shifts, ServicePort | None]]) -> Steps[list[LaidOutPort]]:
-    alike: dict[tuple[bool, str, str, _Shifts, ServicePort | None], list[int]] = {}
+def _group(leads: dict[_Key, _Lead]) -> Steps[list[LaidOutPort]]:
+    alike: dict[tuple[bool, str, str, _Lead], list[int]] = {}
     for piece in split_work(leads.items()):
-        for (is_virtual, address, protocol, number), (shifts, external) in piece:
-            alike.setdefault((is_virtual, address, protocol, shifts, external), []).append(number)
+        for (is_virtual, address, protocol, number), lead in piece:
+            alike.setdefault((is_virtual, address, protocol, lead), []).append(number)
         yield
     layout: list[LaidOutPort] = []
     for laid_out in split_work(port for key, numbers in alike.items() for port in _frontends(*key, numbers)):
@@ -172,13 +186,12 @@ def _group(leads: dict[_Key, tuple[_Shifts, ServicePort | None]]) -> Steps[list[
     return layout
 
 
-def _frontends(
-    is_virtual: bool, address: str, protocol: str, shifts: _Shifts, external: ServicePort | None, numbers: list[int]
-) -> Iterator[LaidOutPort]:
+def _frontends(is_virtual: bool, address: str, protocol: str, lead: _Lead, numbers: list[int]) -> Iterator[LaidOutPort]:
+    shifts, external, exposure = lead
     is_group = len(numbers) >= MIN_GROUP_PORTS
     for number in [min(numbers)] if is_group else numbers:
         first: SinglePort = (
             ServiceAddress(address, number, protocol) if is_virtual else PublishedPort(number, protocol, address)
         )
         targets = tuple(None if shift is None else number + shift for shift in shifts)
-        yield LaidOutPort(PortGroup(first, frozenset(numbers)) if is_group else first, targets, external)
+        yield LaidOutPort(PortGroup(first, frozenset(numbers)) if is_group else first, targets, external, exposure)

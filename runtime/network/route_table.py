@@ -7,7 +7,7 @@ from itertools import chain
 
 from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
-from runtime.network.routes import Frontend, Route, ServiceRouter
+from runtime.network.routes import Frontend, Route, ServiceRouter, restrict_to_node
 from runtime.supervision.containment import Units
 
 _INPUT_TABLES = (
@@ -29,9 +29,10 @@ def affects_routes(before: State, after: State) -> bool:
 
 
 class RouteTable:
-    """Maps each frontend to its route in `routes`."""
+    """Maps each frontend to its route in `routes`, as the node `node_id` serves it."""
 
-    def __init__(self) -> None:
+    def __init__(self, node_id: str) -> None:
+        self._node_id = node_id
         self.routes: dict[Frontend, Route] = {}
         self._state = State()
         self._by_service: dict[str, dict[Frontend, Route]] = {}
@@ -72,7 +73,7 @@ class RouteTable:
                     continue
                 changed.add(frontend)
                 if frontend in new:
-                    self.routes[frontend] = new[frontend]
+                    self.routes[frontend] = restrict_to_node(new[frontend], self._node_id)
                 elif frontend in self.routes and self.routes[frontend].service == name:
                     # Otherwise another service has taken the frontend over.
                     del self.routes[frontend]

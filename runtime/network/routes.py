@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.quantity import duration_s
@@ -16,7 +17,7 @@ from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend
 from runtime.network.frontends import ServiceAddress as ServiceAddress
 from runtime.network.nft.literals import encode_address
-from runtime.network.port_layout import LaidOutPort, Variant, lay_out
+from runtime.network.port_layout import Exposure, LaidOutPort, Variant, lay_out
 from runtime.network.weights import weights_of
 
 
@@ -57,6 +58,25 @@ class Route(Struct, frozen=True):
     policy: BalancingPolicy
     backends: tuple[Backend, ...]
     weights: tuple[int, ...]
+    exposure: Exposure = Exposure()
+
+
+def restrict_to_node(route: Route, node_id: str) -> Route:
+    """The route as `node_id` serves it: with only that node's replicas, if the port has the mode `host`.
+
+    A proxy would hide the client's address from them, so the policy is then the nearest one that the kernel supports.
+    Only the PROXY protocol stays, which passes the address on by itself.
+    """
+    if not route.exposure.is_local:
+        return route
+    pairs = zip(route.backends, route.weights, strict=True)
+    own = {backend: weight for backend, weight in pairs if backend.node_id == node_id and weight}
+    policy = route.policy
+    if policy.sticky_s:
+        policy = replace(policy, strategy=Strategy.IP_HASH, sticky_s=0.0)
+    elif policy.strategy == Strategy.LEAST_CONNECTIONS:
+        policy = replace(policy, strategy=Strategy.WEIGHTED_ROUND_ROBIN)
+    return replace(route, policy=policy, backends=tuple(own), weights=tuple(own.values()))
 
 
 def backend_of(task: Task, container_port: int) -> Backend | None:
@@ -155,7 +175,7 @@ def _build_route(
     ]
     external = [] if port.external is None else [_external_backend(each, port.external) for each in service.endpoints]
     weights = weights_of(state, service, [task for task, _ in reachable], len(external))
-    return Route(service.name, policy, (*(backend for _, backend in reachable), *external), weights)
+    return Route(service.name, policy, (*(backend for _, backend in reachable), *external), weights, port.exposure)
 
 
 def _external_backend(endpoint: GivenEndpoint, port: ServicePort) -> Backend:

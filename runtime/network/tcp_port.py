@@ -35,12 +35,12 @@ _ACCEPT_PAUSE_S = 0.1
 
 
 async def listen_tcp(address: str, port: int) -> list[trio.SocketListener]:
-    """Listen on `address`; ``::`` gives one listener per address family. Raises OSError if the port is in use.
+    """Listen on `address`; ``::`` is IPv6 only. Raises OSError if the port is in use.
 
     This machine may get a single address later, such as one that moves between machines.
     """
     if ipaddress.ip_address(address).is_unspecified:
-        return await trio.open_tcp_listeners(port, host=None if address == "::" else address, backlog=_BACKLOG)
+        return await trio.open_tcp_listeners(port, host=address, backlog=_BACKLOG)
     listening = trio.socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

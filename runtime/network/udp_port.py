@@ -14,7 +14,7 @@ from runtime.network.balancer import Balancer
 from runtime.network.datagrams import DATAGRAM_BYTES, exchange
 from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.routes import Frontend
-from runtime.network.tcp_port import IP_FREEBIND, Aim, Allows
+from runtime.network.tcp_port import Aim, Allows
 from runtime.supervision.containment import contained
 
 log = structlog.get_logger()
@@ -25,25 +25,6 @@ MAX_QUEUED_DATAGRAMS = 64
 _RECEIVE_PAUSE_S = 0.01
 _Flow = tuple[tuple[str, int], reply_source.Ancillary]
 """A client's address, and the address of this node that it has asked."""
-
-
-async def bind_udp(address: str, port: int) -> list[trio.socket.SocketType]:
-    """Bind to `address`; ``::`` gives one socket per address family. Raises OSError if the port is in use."""
-    sockets: list[trio.socket.SocketType] = []
-    try:
-        for host in (address, "0.0.0.0") if address == "::" else (address,):
-            family = trio.socket.AF_INET6 if ":" in host else trio.socket.AF_INET
-            sockets.append(socket := trio.socket.socket(family, trio.socket.SOCK_DGRAM))
-            if family == trio.socket.AF_INET6:
-                socket.setsockopt(trio.socket.IPPROTO_IPV6, trio.socket.IPV6_V6ONLY, 1)
-            socket.setsockopt(trio.socket.IPPROTO_IP, IP_FREEBIND, 1)
-            socket.setsockopt(*reply_source.report_option(family))
-            await socket.bind((host, port))
-    except BaseException:
-        for socket in sockets:
-            socket.close()
-        raise
-    return sockets
 
 
 class UdpClient:

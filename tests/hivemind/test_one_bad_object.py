@@ -84,7 +84,7 @@ def serve_good(state):
         else:
             done.add(repr(command))
     plans.due_at_s, plans.deadlines_s(state, 0.0, WALL_S)
-    routes, targets = RouteTable(), TargetTable()
+    routes, targets = RouteTable("n1"), TargetTable()
     routes.update(state, state.apps)
     done |= {f"{frontend} leads to {route}" for frontend, route in routes.routes.items()}
     targets.update(state, targets.affected(state, state.apps))

@@ -124,7 +124,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
     DataDirectory: _all(CONFINED, "mount_path empty"),
     DataMount: {**_all(CONFINED, "name version target env mode uid gid on_change signal writable"), "pinned": FREE},
-    Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address"),
+    Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address mode"),
     HttpRoute: _all(
         CONFINED,
         "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky",
@@ -188,7 +188,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         **_all(CONFINED, "endpoints health_check"),
         **_all(FREE, "load_balancing_strategy session_affinity session_timeout prefer proxy_protocol weights"),
     },
-    ServicePort: _all(CONFINED, "port target_port host_port protocol"),
+    ServicePort: _all(CONFINED, "port target_port host_port protocol mode"),
     GivenEndpoint: {"ip_address": Rule(reserved=values.endpoint_address), "port": CONFINED, "weight": FREE},
     ServiceCheck: {
         **_all(CONFINED, "protocol path port command"),

@@ -13,7 +13,7 @@ from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
-from api.formats.apply.endpoints import adapt_endpoints
+from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
 from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
@@ -24,6 +24,7 @@ from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.specs import data_body, image_pins
 from api.specs.anonymous_data import warn_of_loss
 from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
+from api.specs.port_warnings import warn_of_host_mode
 from api.specs.secret_values import has_value
 from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
@@ -111,7 +112,7 @@ async def deploy(
     )
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
-    wanted = adapt_endpoints(call.state, wanted)
+    wanted = adapt_port_modes(call.state, adapt_endpoints(call.state, wanted))
     if call.state.feature_level < PROJECT_MOUNTS:
         wanted = downgrade_mounts(wanted)
     same_secrets = await _find_same_secrets(call, namespace, wanted)
@@ -151,6 +152,7 @@ async def deploy(
         *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
         *warn_of_placement(call.state, specs),
         *warn_of_domain_ports(call, specs),
+        *warn_of_host_mode(call.state, specs),
         *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
     ]
     return Deployed(

@@ -1,4 +1,4 @@
-"""Adapts the names of services to clusters that cannot give them stable addresses. Pure."""
+"""Adapts names and ports of services to clusters that have no stable addresses or modes of ports yet. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
+from consensus.log.features import PUBLISH_MODES
 from consensus.queries.endpoints import STABLE_ADDRESSES
 from consensus.store.state import State
 
@@ -26,6 +27,20 @@ def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
         jobs={name: replace(spec, service_links=False) for name, spec in wanted.jobs.items()},
         notes=notes,
     )
+
+
+def adapt_port_modes(state: State, wanted: Wanted) -> Wanted:
+    """Return `wanted` without the mode `host`, and with notes that say so, if some nodes do not know that mode."""
+    if state.feature_level >= PUBLISH_MODES:
+        return wanted
+    apps = {
+        name: replace(spec, ports=[replace(port, mode="ingress") for port in spec.ports])
+        for name, spec in wanted.apps.items()
+        if spec.has_host_mode
+    }
+    message = "published on all nodes, without the client's address: deploy again when all nodes are upgraded"
+    notes = (Note(f"app {name}.ports", message) for name in apps)
+    return replace(wanted, apps={**wanted.apps, **apps}, notes=(*wanted.notes, *notes))
 
 
 def _check_addresses(state: State, wanted: Wanted) -> Iterator[Note]:

@@ -44,7 +44,7 @@ def assign_free_ports(state: State, namespace: str, wanted: Wanted) -> Wanted:
             places.setdefault(port, []).append(i)
         chosen: list[Port] = []
         for port in wanted.unnumbered_ports[name]:
-            if not (own := places.get(replace(port, host_address=None))):
+            if not (own := places.get(port.unpublished)):
                 continue
             kept = earlier.get(_get_purpose(port))
             number = kept.pop(0) if kept else _find_free(f"{namespace}/{name}", port, taken)

@@ -17,6 +17,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.expansion import Allowance
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
+from consensus.model.published_port import ALL_IPV4
 from consensus.model.quantity import is_count, memory_bytes
 from consensus.model.resources import Resources
 from consensus.model.restart import RestartPolicy
@@ -198,6 +199,7 @@ class ServiceMapping:
         is_on_host = service.network_mode == "host"
         if is_on_host and service.ports:
             self._note("ports", "not published: with network_mode host, the service listens on its own node's ports")
+        of_ipv6 = {port for port in service.ports if port.host_ip == "::"}
         for i, port in enumerate(service.ports):
             first: Any
             first, _, last = (port.published or "").partition("-")
@@ -210,15 +212,21 @@ class ServiceMapping:
             if last:
                 self._note(f"ports[{i}]", f"the first port of the range is published: {first}")
             seen.add((port.target, port.protocol))
+            if port.mode not in ("ingress", "host"):
+                self._note(f"ports[{i}].mode", f"expected ingress or host, got {port.mode!r}", refused=True)
+            if port.host_ip == ALL_IPV4 and replace(port, host_ip="::") in of_ipv6:
+                # Together, the two entries are one port at all addresses.
+                continue
             mapped = Port(
                 container_port=port.target,
                 host_port=self._read(f"ports[{i}].published", first or None, _parse_port_number) or None,
                 protocol=port.protocol,
-                host_address=None if port.host_ip in (None, "0.0.0.0", "::") else port.host_ip,
+                host_address=None if port.host_ip == "::" else port.host_ip,
+                mode="host" if port.mode == "host" else "ingress",
             )
             if first in ("", "0"):
                 self.unnumbered_ports.append(mapped)
-                mapped = replace(mapped, host_address=None)
+                mapped = mapped.unpublished
             yield mapped
         for i, exposed in enumerate(service.expose):
             numbers, _, protocol = exposed.partition("/")

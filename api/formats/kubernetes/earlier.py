@@ -24,7 +24,7 @@ from consensus.store.state import State
 
 Fields = dict[str, Any]
 """The fields of an app, or of one of its ports."""
-_OF_SERVICES = ("service", "service_port", "host_port", "host_address")
+_OF_SERVICES = ("service", "service_port", "host_port", "host_address", "mode")
 _OWNERS = (LABEL, OWNER)
 
 
@@ -55,14 +55,21 @@ def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -
             continue
         same = [each for each in ports if each["protocol"] == port.protocol and _is_same(each, port)]
         number = same[0]["container_port"] if same else port.container_port
-        settings = {name: value for name in _OF_SERVICES if (value := getattr(port, name)) is not None}
+        settings = {name: value for name, value in msgspec.to_builtins(port).items() if name in _OF_SERVICES}
         if port.number_in_service != number:
             settings["service_port"] = port.number_in_service
         free = next((each for each in same if "service" not in each), None)
         if free is None:
             ports.append({"container_port": number, "protocol": port.protocol, **settings})
         else:
-            free.update(settings)
+            merge_port(free, settings)
+
+
+def merge_port(port: Fields, settings: Fields) -> None:
+    """Give a port of a pod the `settings` of a Service. If that publishes the port, it also decides about the mode."""
+    if "host_port" in settings:
+        port.pop("mode", None)
+    port.update(settings)
 
 
 def _is_same(port: Fields, earlier: Port) -> bool:

@@ -14,7 +14,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.kubernetes.annotations import refuse_on_service
 from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
-from api.formats.kubernetes.earlier import drop_services, extract_fields, keep_others, keep_services
+from api.formats.kubernetes.earlier import drop_services, extract_fields, keep_others, keep_services, merge_port
 from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
 from api.formats.kubernetes.objects import (
     Budget,
@@ -394,7 +394,7 @@ class _Manifests:
             named = {"name": name_from(port.name.lower())} if port.name else {}
             announced.append({"port": port.port, "protocol": added["protocol"], **named})
             if service.type == "NodePort" and "host_port" not in added:
-                self._unnumbered.setdefault(app, []).append(added)
+                self._unnumbered.setdefault(app, []).append(added | _map_traffic_policy(service))
         options = {
             "headless": service.cluster_ip == "None",
             "includes_unready": bool(service.publish_not_ready_addresses),
@@ -424,8 +424,10 @@ class _Manifests:
             settings["host_port"] = port.port
         elif service.type == "NodePort" and port.node_port:
             settings["host_port"] = port.node_port
+        if "host_port" in settings:
+            settings |= _map_traffic_policy(service)
         if known is not None and "service" not in known:
-            known.update(settings)
+            merge_port(known, settings)
             return known
         ports.add(settings)
         return settings
@@ -620,6 +622,12 @@ def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note])
             if port.get("host_port") in (80, 443):
                 note = f"{port.pop('host_port')} is not published: the nodes answer the domains of the Ingress there"
                 notes.append(Note(f"app {app}.ports", note))
+                port.pop("mode", None)
+
+
+def _map_traffic_policy(service: ServiceSettings) -> dict[str, Any]:
+    """Return the fields that `externalTrafficPolicy` gives the ports that the Service publishes."""
+    return {"mode": "host"} if service.external_traffic_policy == "Local" else {}
 
 
 def _update_strategy(workload: Workload, *, stateful: bool) -> dict[str, Any]:

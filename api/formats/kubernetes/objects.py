@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct, field
 
@@ -452,6 +452,7 @@ class ServiceSettings(_Object, frozen=True, kw_only=True):
     type: str = "ClusterIP"
     cluster_ip: str | None = field(default=None, name="clusterIP")
     publish_not_ready_addresses: bool | None = None
+    external_traffic_policy: Literal["", "Cluster", "Local"] | None = None
 
 
 class BackendPort(_Object, frozen=True, kw_only=True):

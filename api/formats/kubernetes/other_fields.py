@@ -12,7 +12,7 @@ from api.formats.apply.notes import Note
 
 _WITHOUT_EFFECT = frozenset((
     "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",
-    "externalTrafficPolicy", "fsGroupChangePolicy", "internalTrafficPolicy", "ipFamilies", "ipFamilyPolicy", "kind",
+    "fsGroupChangePolicy", "ipFamilies", "ipFamilyPolicy", "kind",
     "persistentVolumeReclaimPolicy", "podManagementPolicy", "preemptionPolicy",
     "preferredDuringSchedulingIgnoredDuringExecution", "revisionHistoryLimit",
     "schedulerName", "seccompProfile", "serviceAccount", "status", "successThreshold", "terminationMessagePath",
@@ -23,6 +23,7 @@ _WITHOUT_EFFECT = frozenset((
 _DEFAULTS: Mapping[str, Any] = {
     "completionMode": "NonIndexed",
     "dnsPolicy": "ClusterFirst",
+    "internalTrafficPolicy": "Cluster",
     "loadBalancerSourceRanges": ["0.0.0.0/0"],
     "sessionAffinity": "None",
 }
@@ -31,7 +32,10 @@ _REFUSED: Mapping[str, str] = {
     "loadBalancerSourceRanges": "not supported: published ports are open to all clients",
     "volumeDevices": "not supported: use volumeMounts",
 }
-_ADVICE: Mapping[str, str] = {"imagePullSecrets": "use `hivemind registry login`"}
+_ADVICE: Mapping[str, str] = {
+    "imagePullSecrets": "use `hivemind registry login`",
+    "internalTrafficPolicy": "`hivemind service update --prefer local` keeps connections on their node where it can",
+}
 
 
 def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:

@@ -152,7 +152,9 @@ class PodMapping:
         return {
             "container_port": port.container_port,
             "protocol": port.protocol.lower(),
-            **_drop_unset(name=port.name, host_port=host_port, host_address=address),
+            **_drop_unset(
+                name=port.name, host_port=host_port, host_address=address, mode="host" if host_port else None
+            ),
         }
 
     def _map_side(self, container: Container) -> dict[str, Any]:

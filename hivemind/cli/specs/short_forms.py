@@ -63,7 +63,28 @@ def parse_pair(where: str, text: str) -> tuple[str, str]:
 
 
 def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
-    """Return the ports of a short form, also of a range (``8000-8002:80-82``), or of ``published=8080,target=80``."""
+    """Return the ports of a short form, also of a range (``8000-8002:80-82``), or of ``published=8080,target=80``.
+
+    Both forms may have ``,mode=host``.
+    """
+    text, mode = split_port_mode(where, text)
+    fields = dict(part.partition("=")[::2] for part in text.split(",")) if "target=" in text else {}
+    if fields and fields.keys() <= {"published", "target", "protocol"}:
+        published = f"{fields['published']}:" if "published" in fields else ""
+        text = f"{published}{fields['target']}/{fields.get('protocol', 'tcp')}"
+    return [port | mode for port in _parse_range(where, text)]
+
+
+def split_port_mode(where: str, text: str) -> tuple[str, dict[str, str]]:
+    """Return `text` without its part ``mode=…``, and the fields that this part gives a port."""
+    parts = text.split(",")
+    modes = [part.removeprefix("mode=") for part in parts if part.startswith("mode=")]
+    if modes not in ([], ["ingress"], ["host"]):
+        raise click.UsageError(f"{where}: expected mode=ingress or mode=host, got {text!r}")
+    return ",".join(part for part in parts if not part.startswith("mode=")), {"mode": "host"} if "host" in modes else {}
+
+
+def _parse_range(where: str, text: str) -> list[dict[str, Any]]:
     if (ranges := _RANGES.fullmatch(text)) is not None:
         first, last = int(ranges["first"]), int(ranges["last"])
         host, host_end = int(ranges["host"] or 0), int(ranges["host_end"] or 0)
@@ -76,10 +97,6 @@ def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
             _parse_port(where, f"{before}{f'{host + i}:' if host else ''}{first + i}{after}")
             for i in range(last - first + 1)
         ]
-    fields = dict(part.partition("=")[::2] for part in text.split(",")) if "target=" in text else {}
-    if fields.keys() <= {"published", "target", "protocol", "mode"} and fields.get("mode", "ingress") == "ingress":
-        published = f"{fields['published']}:" if "published" in fields else ""
-        text = f"{published}{fields['target']}/{fields.get('protocol', 'tcp')}" if fields else text
     return [_parse_port(where, text)]
 
 

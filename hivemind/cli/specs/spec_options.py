@@ -34,7 +34,8 @@ _OPTIONS = (
         "ports",
         multiple=True,
         metavar="[[ADDRESS:]HOST:]CONTAINER[/PROTO]",
-        help="Expose a port; with HOST, publish it on all nodes, or at one ADDRESS (repeatable).",
+        help="Expose a port; with HOST, publish it on all nodes, or at one ADDRESS (repeatable). With ,mode=host"
+        " appended, only the nodes of the replicas answer, and these see the client's address.",
     ),
     DOMAIN_OPTION,
     *ENV_OPTIONS,

@@ -40,6 +40,7 @@ class Port(Struct, frozen=True, kw_only=True):
     service: str | None = None
     service_port: int | None = None
     host_address: str | None = None
+    mode: str = ""
 
 
 class Autoscaled(Struct, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Task
 from consensus.model.workload import intolerable
+from consensus.queries.endpoints import is_reached_at_own_nodes
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -235,7 +236,7 @@ class Balancer:
         """Whether all replicas serve, nothing changes the app, and a replica and its successor may run together."""
         state, spec = self._state, app.spec
         fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports or spec.device_needs)
-        if not spec.rebalance or fixed or app.name in state.changing_apps:
+        if not spec.rebalance or fixed or app.name in state.changing_apps or is_reached_at_own_nodes(state, app):
             return False
         if any(mount.name in self._local for mount in spec.all_volumes) or list_single_writer_volumes(state, app, spec):
             return False

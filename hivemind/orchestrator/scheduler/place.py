@@ -1,7 +1,8 @@
 """Chooses a node for each task of a batch.
 
 Of the nodes that pass all filters, the one with the fewest replicas of the app wins, then the one with the best score,
-the fewest tasks, the first id. Nodes with a PreferNoSchedule taint are used only if no other node fits.
+the fewest tasks, the first id. Nodes with a PreferNoSchedule taint are used only if no other node fits. A task's
+`preferred_node` comes before all of this.
 """
 
 from __future__ import annotations
@@ -231,6 +232,9 @@ class _Batch:
             bound = self._candidates.get(task.node_id)
             fits = bound is not None and all(rule.check(bound) for rule in self._filters(task, group))
             return bound if fits else None
+        preferred = self._candidates.get(task.preferred_node or "")
+        if preferred is not None and all(rule.check(preferred) for rule in self._filters(task, group)):
+            return preferred
         if not task.demand.volumes:
             return self._best(task, group, spread)
         pinned = self._pins(task.demand.volumes)

@@ -14,6 +14,7 @@ from consensus.model.setting import section_of
 from consensus.model.task import Task
 from consensus.queries.confinement import is_confined
 from consensus.queries.devices import map_device_holders
+from consensus.queries.endpoints import is_reached_at_own_nodes
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.queries.replica_volumes import find_foreign_volume, list_coming_in_pool
 from consensus.queries.volume_moves import find_resuming_node
@@ -34,6 +35,7 @@ class PendingTask(Struct, frozen=True):
         room_on: the node where less important tasks are stopping to make room for this one. What they free is
             reserved for this task, and not available to later ones.
         resumes: whether the task may run on `node_id` although that drains, because its volumes are still there.
+        preferred_node: the node that the task gets if it fits there: clients reach its predecessor only at that node.
     """
 
     task_id: str
@@ -43,6 +45,7 @@ class PendingTask(Struct, frozen=True):
     node_id: str | None = None
     room_on: str | None = None
     resumes: bool = False
+    preferred_node: str | None = None
 
     @property
     def spread_key(self) -> str:
@@ -101,6 +104,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
         )
     )
     taken = taken_ports(state)
+    reached_at = {name: _map_reached_nodes(state, name) for name in {task.app for task in tasks}}
     demands: dict[tuple[str, int, int], Demand] = {}
     pending = []
     for task in tasks:
@@ -131,8 +135,19 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
         revision = task.revision if task.app in state.changing_apps else None
         writer = find_resuming_node(state, task)
         node_id = task.bound_to or writer or None
-        pending.append((task, PendingTask(task.id, task.app, demand, revision, node_id, resumes=bool(writer))))
+        preferred = reached_at[task.app].get(task.slot)
+        wish = PendingTask(task.id, task.app, demand, revision, node_id, resumes=bool(writer), preferred_node=preferred)
+        pending.append((task, wish))
     return pending
+
+
+def _map_reached_nodes(state: State, name: str) -> dict[int, str]:
+    """By slot, the node of its oldest replica, if the app has a port with the mode `host`."""
+    app = state.apps.get(name)
+    if app is None or not is_reached_at_own_nodes(state, app):
+        return {}
+    tasks = sorted(state.list_app_tasks(name), key=lambda task: (task.wanted, -task.created_at_s, task.id))
+    return {task.slot: task.node_id for task in tasks if task.node_id is not None}
 
 
 def take_snapshot(

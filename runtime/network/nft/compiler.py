@@ -99,7 +99,7 @@ class Compiler:
 
     def _begin(self) -> None:
         """From nothing: the next `update` considers all apps."""
-        self._table = RouteTable()
+        self._table = RouteTable(self._node_id)
         self._addresses = AddressTable()
         self._state = State()
         self._overlay: LocalOverlay | None = None
@@ -204,6 +204,10 @@ class Compiler:
         """The overlay, and the UDP frontends that lost a backend since the last call, with their current backends."""
         return self._overlay, self._udp_backends.take_changed()
 
+    def take_opened_udp(self) -> list[Frontend]:
+        """The UDP ports of the mode `host` that got their first backend since the last call."""
+        return self._udp_backends.take_opened()
+
     def _update_frontends(self, frontends: Collection[Frontend], overlay: LocalOverlay) -> Steps[None]:
         # Removed frontends come first: a group and its successor may have the same chain.
         routes = self._table.routes
@@ -275,7 +279,7 @@ class Compiler:
             backends = {(backend.address, backend.port) for backend in route.backends}
             if (port := self._proxied.get(frontend)) is not None:
                 backends.add((overlay.gateway, port))
-        self._udp_backends.set(frontend, backends)
+        self._udp_backends.set(frontend, backends, is_local=route.exposure.is_local)
 
     def _update_hairpins(self, state: State, overlay: LocalOverlay, apps: Iterable[str]) -> None:
         """Follows the addresses of this node's containers, for the given apps only."""

@@ -14,7 +14,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 
 from runtime.network.address_table import SAME_PORT
 from runtime.network.frontends import Frontend, PortGroup, first_port, port_address, port_number
@@ -48,14 +48,19 @@ _MAX_FILTERED_DUMPS = 16
 """The kernel walks its whole table for each dump. For more ports, one dump of all UDP entries is faster."""
 
 
-def delete_stale(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> int:
+def delete_stale(
+    frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay, opened: Iterable[Frontend] = ()
+) -> int:
     """Deletes the entries of UDP frontends that lead to none of their current backends, and returns their number.
+
+    Also deletes those of clients that sent to the published ports `opened` before these had a rule. Such clients would
+    stay with the proxy, which hides their addresses.
 
     Blocks briefly: run it in a thread. Raises NftError.
     """
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as kernel:
-            stale = list(_stale_entries(frontends, overlay))
+            stale = [*_stale_entries(frontends, overlay), *_untranslated_entries(opened)]
             return sum(_delete(kernel, original) for original in stale)
     except OSError as error:
         raise NftError(f"stale connection tracking entries cannot be deleted: {error.strerror}") from error
@@ -80,14 +85,8 @@ def original_port(client: Endpoint, proxy: Endpoint) -> int:
 
 def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> Iterator[bytes]:
     """The original addresses of each stale entry, in the encoding by which the kernel identifies it."""
-    # By address ("" for any) and port. Several frontends have a port if it has moved from one to another.
-    frontends_at: dict[Endpoint, list[Frontend]] = {}
-    for frontend in frontends:
-        first = first_port(frontend)
-        for number in frontend.numbers if isinstance(frontend, PortGroup) else (port_number(first),):
-            frontends_at.setdefault((port_address(first), number), []).append(frontend)
-    filters: Iterable[Endpoint | None] = frontends_at if len(frontends_at) <= _MAX_FILTERED_DUMPS else (None,)
-    for entry in (entry for filter_ in filters for entry in _udp_entries(filter_)):
+    frontends_at = _map_frontends(frontends)
+    for entry in _list_entries(frontends_at):
         _, target = _source_and_target(entry[_ORIGINAL])
         backend, _ = _source_and_target(entry[_REPLY])
         if backend == target:
@@ -103,6 +102,43 @@ def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOv
             found = [*found, *at_any]
         if found and not any(_leads_to(frontend, frontends[frontend], target[1], backend) for frontend in found):
             yield entry[_ORIGINAL]
+
+
+def _untranslated_entries(frontends: Iterable[Frontend]) -> Iterator[bytes]:
+    """The original addresses of the entries for `frontends` on this machine that no rule has changed."""
+    targets = _map_frontends(frontends)
+    for entry in _list_entries(targets):
+        client, target = _source_and_target(entry[_ORIGINAL])
+        is_asked = target in targets or ("", target[1]) in targets
+        if is_asked and _source_and_target(entry[_REPLY]) == (target, client) and _is_own_address(target[0]):
+            yield entry[_ORIGINAL]
+
+
+def _is_own_address(address: str) -> bool:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((address, 0))
+        except OSError as error:
+            if error.errno != errno.EADDRNOTAVAIL:
+                raise
+            return False
+    return True
+
+
+def _map_frontends(frontends: Iterable[Frontend]) -> dict[Endpoint, list[Frontend]]:
+    """By address ("" for any) and port. Several frontends have a port if it has moved from one to another."""
+    frontends_at: dict[Endpoint, list[Frontend]] = {}
+    for frontend in frontends:
+        first = first_port(frontend)
+        for number in frontend.numbers if isinstance(frontend, PortGroup) else (port_number(first),):
+            frontends_at.setdefault((port_address(first), number), []).append(frontend)
+    return frontends_at
+
+
+def _list_entries(targets: Collection[Endpoint]) -> Iterator[dict[int, bytes]]:
+    """The UDP entries for `targets`, and perhaps others."""
+    filters: Iterable[Endpoint | None] = targets if len(targets) <= _MAX_FILTERED_DUMPS else (None,)
+    return (entry for filter_ in filters for entry in _udp_entries(filter_))
 
 
 def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: Endpoint) -> bool:

@@ -229,11 +229,12 @@ class PacketRules:
     async def _reassign_udp_clients(self) -> None:
         """Must follow the change of the rules, which choose the clients' new backends."""
         overlay, frontends = self._compiler.take_changed_udp()
-        if overlay is None or not frontends:
+        opened = self._compiler.take_opened_udp()
+        if overlay is None or not (frontends or opened):
             return
-        fronts = sorted(map(str, islice(frontends, _MAX_LOGGED_FRONTENDS)))
+        fronts = sorted(map(str, islice({*frontends, *opened}, _MAX_LOGGED_FRONTENDS)))
         try:
-            deleted = await trio.to_thread.run_sync(conntrack.delete_stale, frontends, overlay)
+            deleted = await trio.to_thread.run_sync(conntrack.delete_stale, frontends, overlay, opened)
         except NftError as error:
             log.warning("datagrams_not_moved", fronts=fronts, reason=str(error))
             return

@@ -1,4 +1,4 @@
-"""Finds UDP frontends that lost a backend, whose clients the kernel must reassign. Pure."""
+"""Finds UDP frontends that lost a backend or got their first one, whose clients the kernel must reassign. Pure."""
 
 from __future__ import annotations
 
@@ -19,9 +19,13 @@ class UdpBackends:
     def __init__(self) -> None:
         self._backends: dict[Frontend, Set[Endpoint]] = {}
         self._changed: dict[Frontend, Set[Endpoint]] = {}
+        self._opened: list[Frontend] = []
 
-    def set(self, frontend: Frontend, backends: Set[Endpoint]) -> None:
+    def set(self, frontend: Frontend, backends: Set[Endpoint], *, is_local: bool = False) -> None:
+        """`is_local`: whether the frontend is a port of the mode `host`."""
         before = self._backends.get(frontend)
+        if is_local and backends and not before:
+            self._opened.append(frontend)
         if before is None or before - backends:
             self._changed[frontend] = backends
         self._backends[frontend] = backends
@@ -34,3 +38,8 @@ class UdpBackends:
         """The frontends that lost a backend since the last call, with the backends that they have now."""
         changed, self._changed = self._changed, {}
         return changed
+
+    def take_opened(self) -> list[Frontend]:
+        """The ports of the mode `host` that got their first backend since the last call."""
+        opened, self._opened = self._opened, []
+        return opened

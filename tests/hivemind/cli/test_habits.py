@@ -488,6 +488,18 @@ async def test_ports_and_networks_of_docker_run(world: Any, hivemind: Hivemind) 
     assert ports == [(8000, 80, "udp"), (8001, 81, "udp"), (90, 9, "tcp")]
 
 
+async def test_the_mode_of_ports_as_in_docker_service(world: Any, hivemind: Hivemind) -> None:
+    flags = "-d -p mode=host,published=90,target=9 -p 8000-8001:80-81/udp,mode=host -p 91:10,mode=ingress"
+    assert (await hivemind("run", *flags.split(), "nginx")).exit_code == 0
+    assert [each.mode for each in world.fsm.state.apps["nginx"].spec.ports] == ["host", "host", "host", "ingress"]
+    assert (await hivemind("service", "update", "nginx", "--port", "92:11,mode=host")).exit_code == 0
+    assert [(each.host_port, each.mode) for each in world.fsm.state.services["nginx"].ports] == [(92, "host")]
+    listed = await hivemind("app", "ports", "nginx")
+    assert [line.split()[-1] for line in listed.stdout.splitlines()] == ["MODE", "host", "host", "host", "ingress"]
+    refused = await hivemind("run", "-d", "-p", "80:80,mode=local", "redis")
+    assert "expected mode=ingress or mode=host" in refused.stderr
+
+
 async def test_flags_after_the_image_are_named(world: Any, hivemind: Hivemind) -> None:
     for typed, noted in (
         ("nginx -p 80:80", True),

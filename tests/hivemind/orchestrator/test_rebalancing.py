@@ -14,6 +14,7 @@ from consensus import commands as c
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId
+from consensus.model.app_spec import Port
 from consensus.model.mounts import VolumeMount
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
@@ -126,6 +127,14 @@ def test_a_new_node_gets_its_share_of_replicas() -> None:
     join(feed, 3)
     assert rebalance(feed) == 3
     assert spread(feed) == [3, 3, 3]
+
+
+def test_replicas_that_clients_reach_at_their_nodes_stay() -> None:
+    feed = cluster(2)
+    feed.accepted(c.DeployApp(spec("web", 9, ports=[Port(80, 8080, mode="host")])))
+    serve(feed)
+    join(feed, 3)
+    assert rebalance(feed) == 0
 
 
 def test_the_old_replica_stops_only_when_its_replacement_serves() -> None:

@@ -347,6 +347,7 @@ async def test_the_bind_address_of_both_families_opens_ports_on_both() -> None:
             await net.deploy("dns", port, {"n1": server.getsockname()[1]}, "udp")
             for protocol in ("tcp", "udp"):
                 await net.opened("n1", port, protocol)
+                await net.opened("n1", port, protocol, "::")
             for host, family in {"127.0.0.1": trio.socket.AF_INET, "::1": trio.socket.AF_INET6}.items():
                 net.addresses["n1"] = host
                 names[host] = await net.name_at("n1", port)

@@ -12,7 +12,7 @@ from consensus.model.published_port import PublishedPort
 from runtime.network.policy_check import Clients, PolicyCheck, clients_of
 from runtime.network.routes import Backend, ServiceAddress
 from tests.consensus.making import spec
-from tests.runtime.network.nft.overlay_state import overlay_cluster, policy, serve
+from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, policy, serve
 
 WEB, DB, OTHER = "10.244.0.2", "10.244.1.2", "10.244.1.3"
 OUTSIDE = "192.0.2.7"
@@ -87,6 +87,21 @@ def test_policies_allow_the_right_connections(policies: list[dict[str, Any]], al
     assert {(client, name) for client, name in attempts if _may_connect(clients[name], client)} == allowed
     assert check.allows(feed.state, "127.0.0.1", targets["web"], PUBLISHED)
     assert check.allows(feed.state, feed.state.nodes["n1"].facts.address, targets["web"], PUBLISHED)
+
+
+def test_a_container_does_not_evade_its_policy_by_ipv6() -> None:
+    feed = overlay_cluster()
+    serve(feed, "web", {WEB: "n1"})
+    target = Backend(serve(feed, "db", {DB: "n2"})[0], "n2", 80, DB, 80)
+    add_ipv6(feed)
+    clients = {"fd12:0:0:0::2", "fe80::2", "2001:db8::7"}
+
+    def find_allowed() -> set[str]:
+        return {client for client in clients if PolicyCheck("n1").allows(feed.state, client, target, PUBLISHED)}
+
+    assert find_allowed() == clients
+    feed.accepted(c.CreateNetworkPolicy(policy(**OF_WEB, policy_types=["egress"])))
+    assert find_allowed() == {"2001:db8::7"}
 
 
 def _may_connect(clients: Clients, client: str) -> bool:

@@ -80,7 +80,7 @@ def start_update(feed: Feed, new: AppSpec) -> None:
 
 
 def test_a_range_is_two_frontends_and_reports_of_replicas_do_not_lay_it_out_again() -> None:
-    feed, table = Feed(), RouteTable()
+    feed, table = Feed(), RouteTable("n1")
     feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec("turn", 3, ports=port_range(10_001))))
     assert len(table.update(feed.state, {"turn"})) == 2

@@ -150,7 +150,7 @@ def test_a_canary_gets_its_percentage_regardless_of_its_replica_count() -> None:
 def test_incremental_updates_equal_a_full_computation() -> None:
     rng = random.Random(1)
     for _ in range(3):
-        feed, table, touched = Feed(), RouteTable(), set[str]()
+        feed, table, touched = Feed(), RouteTable("n1"), set[str]()
         feed.fsm.on_touch(touched.update)
         for _ in range(400):
             before = dict(table.routes)

@@ -248,7 +248,7 @@ class Scene:
             if state.is_isolated("shop") or state.is_isolated("blog"):
                 for name in BARE:
                     assert names.targets(state, set(), f"{name}.blog", client) is None
-        table = RouteTable()
+        table = RouteTable("n1")
         table.update(state, state.apps)
         for frontend, route in table.routes.items():
             if route.service.startswith("shop/") or (port_number(first_port(frontend)), frontend.protocol) == (

@@ -36,6 +36,7 @@ _PORTS = {
     "HOST PORT": "host_port",
     "ADDRESS": "host_address",
     "NAME": "name",
+    "MODE": "mode",
 }
 
 
@@ -92,12 +93,12 @@ add_request(app, "delete", "DELETE", "/apps/{name}", "Delete an app and its cont
 def ports(session: Session, name: str, port: str | None) -> None:
     """List the ports of an app, or only the container's PORT, such as 80 or 53/udp.
 
-    All nodes accept connections at the host ports.
+    All nodes accept connections at the host ports; with the mode host, only the nodes of the replicas do.
     """
     app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
     number, _, protocol = (port or "").partition("/")
     chosen = [
-        each
+        {"mode": "ingress" if each["host_port"] else None, **each}
         for each in app["ports"]
         if number in ("", str(each["container_port"])) and protocol in ("", each["protocol"])
     ]

@@ -11,6 +11,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.output.printing import show
+from hivemind.cli.specs.short_forms import split_port_mode
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
@@ -46,7 +47,7 @@ _OPTIONS = (
         "ports",
         multiple=True,
         metavar="[HOST:]PORT[:TARGET][/PROTO]",
-        help="Port of the service (repeatable).",
+        help="Port of the service (repeatable). With ,mode=host appended, a node leads HOST only to its own replicas.",
     ),
     click.option(
         "--endpoint",
@@ -132,6 +133,7 @@ def _parse_weight(text: str) -> tuple[str, int]:
 
 
 def _parse_port(text: str) -> dict[str, Any]:
+    text, mode = split_port_mode("--port", text)
     numbers, _, protocol = text.partition("/")
     parts = numbers.split(":")
     # The target may be the name of a port.
@@ -139,7 +141,7 @@ def _parse_port(text: str) -> dict[str, Any]:
         raise click.UsageError(f"--port: expected [HOST:]PORT[:TARGET][/PROTO], got {text!r}")
     names = {1: ("port",), 2: ("host_port", "port"), 3: ("host_port", "port", "target_port")}[len(parts)]
     port: dict[str, Any] = dict(zip(names, (int(part) if part.isdecimal() else part for part in parts), strict=True))
-    return {**port, **({"protocol": protocol} if protocol else {})}
+    return {**port, **mode, **({"protocol": protocol} if protocol else {})}
 
 
 def _parse_endpoint(text: str) -> dict[str, Any]:

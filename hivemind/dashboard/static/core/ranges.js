@@ -21,7 +21,7 @@ export function joinRanges(rows, rising, same) {
 }
 
 /** The ports of an app. @param {any[]} ports */
-export const portRanges = (ports) => joinRanges(ports, ["container_port", "host_port"], ["protocol", "host_address"]);
+export const portRanges = (ports) => joinRanges(ports, ["container_port", "host_port"], ["protocol", "host_address", "mode"]);
 
 /** `80` or `40000-50000`. @param {number} first @param {number} count */
 export const rangeText = (first, count) => (count > 1 ? `${first}-${first + count - 1}` : `${first}`);

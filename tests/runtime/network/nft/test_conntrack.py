@@ -12,12 +12,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.model.app_spec import Port
 from runtime.network.nft import conntrack
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.ruleset import replace_table
-from tests.consensus.making import Feed
+from tests.consensus.making import Feed, running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
 
 pytestmark = [
@@ -63,7 +65,7 @@ def _apply(feed: Feed, compiler: Compiler) -> int:
     subprocess.run(["nft", "-j", "-f", "-"], input=rules, text=True, check=True)
     overlay, frontends = compiler.take_changed_udp()
     assert overlay is not None
-    return conntrack.delete_stale(frontends, overlay)
+    return conntrack.delete_stale(frontends, overlay, compiler.take_opened_udp())
 
 
 @pytest.mark.parametrize("restarted", [False, True])
@@ -92,3 +94,24 @@ def test_a_client_of_a_removed_backend_gets_another(own_network: None, published
         assert _apply(feed, Compiler("n1") if restarted else compiler) == 1
         assert {ask() for _ in range(4)} == set(_BACKENDS) - {first}
         assert _apply(feed, compiler) == 0
+
+
+def test_a_client_that_sent_before_the_replica_served_reaches_it_by_the_kernel(own_network: None) -> None:
+    """Its entry would keep it with the daemon's socket, which hides it from the replica despite the mode `host`."""
+    for words in ("link set lo up", *(f"address add {each}/32 dev lo" for each in (_NODE, *_BACKENDS))):
+        subprocess.run(["ip", *words.split()], check=True)
+    subprocess.run(["ip", "route", "add", "198.51.100.0/24", "dev", "lo", "src", _NODE], check=True)
+    feed, compiler = overlay_cluster(), Compiler("n1")
+    feed.accepted(c.DeployApp(spec("dns", ports=[Port(_PORT, _PUBLISHED, "udp", mode="host")])))
+    _apply(feed, compiler)
+    with _backends(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+        client.settimeout(60)
+        # The second entry is that of a server on another machine, and must stay.
+        for address in (_NODE, "198.51.100.1"):
+            client.sendto(b"?", (address, _PUBLISHED))
+        (task,) = feed.tasks("dns")
+        feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+        feed.report(replace(running(), ip_address=_BACKENDS[0]), task.id)
+        assert _apply(feed, compiler) == 1
+        client.sendto(b"?", (_NODE, _PUBLISHED))
+        assert client.recv(64).decode() == _BACKENDS[0]

@@ -28,7 +28,7 @@ export function Addresses({ app }) {
         const address = `${pageUrl("").hostname}:${rangeText(port.host_port, port.count)}`;
         return html`<li key=${address + port.protocol}>
           ${port.protocol === "tcp" && port.count === 1 ? html`<${Outside} url=${`${port.container_port === 443 ? "https" : "http"}://${address}`} />` : html`<code>${address}/${port.protocol}</code>`}
-          <span>${port.count > 1 ? "ports" : "port"} ${rangeText(port.container_port, port.count)} of the container, published on every node</span>
+          <span>${port.count > 1 ? "ports" : "port"} ${rangeText(port.container_port, port.count)} of the container, published on ${port.mode === "host" ? "the nodes of the replicas" : "every node"}</span>
         </li>`;
       })}
       ${service && html`<li><code>${namespace === "default" ? service : `${service}.${namespace}`}</code><span>${outside ? "inside the cluster" : "inside the cluster only"}</span></li>`}

@@ -4,7 +4,7 @@ import { lines, mounts, number, size, text, variables, words } from "../../parts
 
 /** @param {any} port */
 const portText = (port) =>
-  `${port.host_address ? `${port.host_address}:` : ""}${port.host_port ? `${port.host_port}:` : ""}${port.container_port}${port.protocol === "udp" ? "/udp" : ""}`;
+  `${port.host_address ? `${port.host_address}:` : ""}${port.host_port ? `${port.host_port}:` : ""}${port.container_port}${port.protocol === "udp" ? "/udp" : ""}${port.mode === "host" ? ",mode=host" : ""}`;
 /** @param {any} route */
 const domainText = (route) => `${route.tls === "off" ? "http://" : ""}${route.domain}${!route.path || route.path === "/" ? "" : route.path}${route.port ? `=${route.port}` : ""}`;
 /** @param {any} volume */
@@ -12,13 +12,14 @@ const volumeText = (volume) => `${volume.name}:${volume.mount_path}${volume.read
 
 /** @param {string} line */
 function port(line) {
-  const [, address, host, container, protocol] = line.match(/^(?:(?:([\d.]+|\[[\da-f:]+\]):)?(\d+):)?(\d+)(?:\/(tcp|udp))?$/i) ?? [];
+  const [, address, host, container, protocol, mode] = line.match(/^(?:(?:([\d.]+|\[[\da-f:]+\]):)?(\d+):)?(\d+)(?:\/(tcp|udp))?(,mode=host)?$/i) ?? [];
   if (!container) throw new Error(`Ports: expected 8080:80 or 80, got "${line}"`);
   return {
     container_port: Number(container),
     ...(host && { host_port: Number(host) }),
     ...(address && { host_address: address.replace(/[[\]]/g, "") }),
     ...(protocol?.toLowerCase() === "udp" && { protocol: "udp" }),
+    ...(mode && { mode: "host" }),
   };
 }
 

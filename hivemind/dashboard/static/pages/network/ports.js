@@ -14,6 +14,7 @@ const COLUMNS = [
   { title: "Port", value: (one) => one.port, show: (one) => `${one.address ? `${one.address}:` : ""}${rangeText(one.port, one.count)}/${one.protocol}` },
   { title: "Target", value: (one) => one.name, show: (one) => html`<a href=${to("apps", one.name, "", one.namespace)}>${one.name}</a>` },
   { title: "Target port", value: (one) => one.target, show: (one) => rangeText(one.target, one.count), number: true },
+  { title: "Nodes", value: (one) => (one.mode === "host" ? "with a replica" : "all") },
   NAMESPACE,
 ];
 

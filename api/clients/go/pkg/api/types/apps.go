@@ -438,8 +438,12 @@ type Port struct {
 	Service string `json:"service,omitempty"`
 	// ServicePort: the port of the service's virtual address, by default ContainerPort.
 	ServicePort *int `json:"service_port,omitempty"`
-	// HostAddress: publish HostPort only at this address, such as 127.0.0.1, on the nodes that have it.
+	// HostAddress: publish HostPort only at this address, such as 127.0.0.1, on the nodes that have it. 0.0.0.0
+	// publishes it without IPv6.
 	HostAddress string `json:"host_address,omitempty"`
+	// Mode: with host, a node leads HostPort only to its own replicas, which then see the client's address. Nodes
+	// without a replica refuse connections.
+	Mode string `json:"mode,omitempty"`
 	// NodePort: the port at the container's ip_address, once it runs.
 	NodePort int `json:"node_port,omitempty"`
 

@@ -94,6 +94,8 @@ type ServicePort struct {
 	// HostPort: the port under which every node publishes it; by default it is not published.
 	HostPort int    `json:"host_port,omitempty"`
 	Protocol string `json:"protocol,omitempty"`
+	// Mode: with host, a node leads HostPort only to its own replicas, which then see the client's address.
+	Mode string `json:"mode,omitempty"`
 
 	rest string // of a newer server
 }

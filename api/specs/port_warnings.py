@@ -1,0 +1,28 @@
+"""Warnings about ports of the mode `host`: where they stay closed, and where clients' addresses are lost. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus, name_nodes
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+
+
+def warn_of_host_mode(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
+    """Yield the warnings about those of `specs` that have such a port."""
+    for spec in specs:
+        if not isinstance(spec, AppSpec) or not spec.has_host_mode:
+            continue
+        name, nodes = short(spec.name), [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
+        if len(nodes) > 1 and not spec.is_global and not spec.node_affinity:
+            yield (
+                f"{name} has a port with mode host, at which only the nodes of its replicas answer:"
+                " run it on all nodes (global), or choose its nodes by a constraint"
+            )
+        if spec.network_mode == "host":
+            yield f"{name} sees clients' addresses only at its container ports, because it has network_mode host"
+        elif bare := [node.id for node in nodes if not node.filters_packets]:
+            yield f"{name} does not see clients' addresses on {name_nodes(bare)}: the overlay is off there"

@@ -1,0 +1,106 @@
+"""Where published ports answer: with the mode `host` only at their replicas' nodes, and by default over IPv6."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from itertools import product
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.model.app_spec import AppSpec, Port
+from consensus.model.published_port import PublishedPort
+from consensus.model.service import GivenEndpoint, ServicePort, Strategy
+from runtime.network.frontends import ServiceAddress, first_port
+from runtime.network.group_sockets import open_socket
+from runtime.network.nft.balance import kernel_can_balance
+from runtime.network.route_table import RouteTable
+from tests.consensus.making import running, spec
+from tests.runtime.network.nft.overlay_state import overlay_cluster
+from tests.runtime.network.nft.test_compiler import OVERLAY
+from tests.runtime.network.test_mesh import Net, two_nodes
+from tests.runtime.network.test_port_groups import until
+from tests.support.addresses import free_port
+
+
+@pytest.mark.parametrize("count", [1, 40])
+def test_with_any_policy_the_kernel_leads_a_port_of_the_mode_host_only_to_local_replicas(count: int) -> None:
+    feed = overlay_cluster()
+    ports = [Port(80, 8000), *(Port(100 + i, 9000 + i, mode="host") for i in range(count))]
+    feed.accepted(c.DeployApp(spec("web", 3, ports=ports)))
+    for i, (task, node_id) in enumerate(zip(feed.tasks("web"), ("n1", "n1", "n2"), strict=True)):
+        feed.accepted(c.PlaceTasks([c.Placement(task.id, node_id)]))
+        feed.report(replace(running(), ip_address=f"10.244.0.{i + 2}"), task.id)
+    own = {"ports": [ServicePort(81, 80, 9900, mode="host")], "endpoints": [GivenEndpoint("192.0.2.1")]}
+    for strategy, affinity in product(Strategy, ("none", "client-ip")):
+        feed.accepted(c.UpdateService(name="web", load_balancing_strategy=strategy, session_affinity=affinity, **own))
+        for node_id, local in (("n1", 2), ("n2", 1), ("n3", 0)):
+            table = RouteTable(node_id)
+            table.update(feed.state, ["web"])
+            routes = {first_port(frontend): route for frontend, route in table.routes.items()}
+            for number in (9000, 9900):
+                route = routes.pop(PublishedPort(number, "tcp"))
+                assert [backend.node_id for backend in route.backends] == [node_id] * local
+                assert kernel_can_balance(route, OVERLAY)
+                assert affinity == "none" or route.policy.strategy == Strategy.IP_HASH
+            assert any(isinstance(frontend, ServiceAddress) for frontend in routes)
+            assert all({"n1", "n2"} <= {each.node_id for each in route.backends} for route in routes.values())
+
+
+def _is_refused(address: str, port: int) -> bool:
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as client:
+        return client.connect_ex((address, port)) == errno.ECONNREFUSED
+
+
+async def _deploy(net: Net, ports: list[Port]) -> str:
+    (task_id,) = await net.cluster.deploy(AppSpec(name="web", image="i", ports=ports), "n1")
+    await net.running(task_id, await net.container("web"))
+    return task_id
+
+
+@pytest.mark.parametrize(("first", "count"), [(21_200, 1), (21_210, 40)])
+async def test_a_node_without_a_replica_refuses_a_port_of_the_mode_host(first: int, count: int) -> None:
+    async with two_nodes() as net:
+        usual = free_port(net.addresses["n1"])
+        task_id = await _deploy(net, [Port(80, usual), *(Port(80 + i, first + i, mode="host") for i in range(count))])
+        await until(lambda: net.meshes["n1"].has_opened(first) and net.meshes["n2"].has_opened(usual))
+        assert await net.name_at("n1", first) == await net.name_at("n2", usual) == b"web"
+        assert _is_refused(net.addresses["n2"], first)
+        await net.cluster.do(c.RemoveTasks([task_id]))
+        await until(lambda: not net.meshes["n1"].has_opened(first))
+        assert _is_refused(net.addresses["n1"], first)
+
+
+@pytest.mark.parametrize(("first", "count"), [(21_300, 1), (21_310, 40)])
+@pytest.mark.parametrize("address", [None, "0.0.0.0", "127.0.0.1"])
+async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: int, count: int, address) -> None:
+    """Once that program has ended, the port answers over IPv6, too, unless it is published at an address of IPv4."""
+    net = Net(nursery)
+    net.addresses = {"n1": "::"}
+    await net.start()
+    mesh, probe = net.meshes["n1"], free_port("0.0.0.0")
+    ports = [Port(80 + i, first + i, host_address=address) for i in range(count)]
+
+    def is_open(port: PublishedPort) -> bool:
+        return port in mesh.open_ports or mesh._groups.sockets.is_open(port)
+
+    with open_socket("::1", first, "tcp"):
+        await _deploy(net, [*ports, Port(80, probe)])
+        await until(lambda: is_open(ports[0].published) and is_open(PublishedPort(probe, "tcp", "::")))
+        net.addresses["n1"] = "127.0.0.1"
+        assert await net.name_at("n1", first) == b"web"
+        assert not mesh.taken
+    second = PublishedPort(first, "tcp", "::")
+    if address is None:
+        await until(lambda: is_open(second))
+        net.addresses["n1"] = "::1"
+        assert await net.name_at("n1", first) == b"web"
+    else:
+        assert second not in mesh.problems
+        assert first not in mesh._groups.sockets._wanted.get(("tcp", "::"), ())
+        assert _is_refused("::1", first)
+    await net.cluster.do(c.DeleteApp("web"))
+    await until(lambda: not mesh.own_numbers()["tcp"])
+    assert _is_refused("::1", first)
