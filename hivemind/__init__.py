@@ -9,6 +9,7 @@ exception_groups.py  the first error of a group
 node/           puts the parts of a node together, and runs them
 machine/        the systemd unit, and the checks of `hivemind doctor`
 installation/   gives the program to new machines
+upgrade/        upgrades all nodes to the program of one
 lifecycle/      founding, joining, leaving, removal
 recovery/       backups and stopped nodes
 certificates/   certificates of domains

@@ -8,5 +8,6 @@ former_containers.py   finds containers that were removed, and whose logs their 
 log_stream.py          streams log lines from any node as plain text, Server-Sent Events or multiplexed frames
 replica_containers.py  chooses a container of a replica: the main one, an init container or a sidecar
 scraping.py            gets a page over HTTP from a port of a container
+upgrades.py            finds upgrades of the cluster, of which only their sources know
 usage_sums.py          adds up what the nodes say about the usage of an app
 """

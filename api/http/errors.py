@@ -33,6 +33,7 @@ from werkzeug.exceptions import HTTPException
 
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
 from api.interfaces.cloud_instance import CloudError, CloudMissing, CloudRefusal
+from api.interfaces.upgrade import UpgradeRefused
 from api.interfaces.upkeep import LeadershipKept, LeaveRefused
 from consensus.log import errors as consensus_errors
 from consensus.model.expansion import TooLarge
@@ -207,6 +208,7 @@ _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ..
     (VolumeStorageFull, lambda error: StorageFull(str(error), retry_after_s=STORAGE_RETRY_S)),
     (VolumeError, lambda error: Conflict(str(error))),
     (LeadershipKept, lambda error: Conflict(str(error))),
+    (UpgradeRefused, lambda error: Conflict(str(error))),
     (KeyUnknown, lambda error: NotFound(str(error))),
     (KeyRoundRefused, lambda error: Conflict(str(error))),
     (KeyRoundIncomplete, _make_unavailable),

@@ -5,5 +5,6 @@ cloud_instance.py  what cloud providers answer, and their errors
 exports.py    the interface to the exports of all nodes; `hivemind/observability` implements it
 installer.py  what the API needs to give new machines the program
 tracing.py    the interface to traces: spans of requests, and of what they cause
+upgrade.py    the services of the node that upgrades the cluster
 upkeep.py     the interface for maintenance of the whole cluster
 """

@@ -31,6 +31,7 @@ images.py            images on the nodes; cluster_images.py: those that the clus
 cluster.py           the cluster's status; join_tokens.py: tokens for new nodes;
                      cluster_keys.py: its gossip keys; config.py: its settings
 upkeep.py            the leadership, and backups of the replicated state
+upgrades.py          upgrades of all nodes
 health.py            health of the cluster, of containers and of nodes
 alerts.py            alerts; alert_receivers.py: who hears of them; silences.py: of which they do not
 auth.py              logins, API keys, and the key that signs tokens

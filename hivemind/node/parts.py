@@ -36,6 +36,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
+from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
@@ -115,6 +116,14 @@ class Parts:
         self.api = ApiServer(
             config, deps, tls, self.images.registry, self.proxy.api_connections, AddressChanges(core.fsm)
         )
+        self.upgrader = Upgrader(
+            core.fsm,
+            core.raft,
+            core.nodes,
+            config.data_dir,
+            read_barrier=cluster.view.read_barrier,
+            get_public_key_pin=lambda: None if tls is None else tls.public_key_pin(),
+        )
 
     def list_parts(self) -> list[Part]:
         """Return the parts that start before the API, in order."""
@@ -137,6 +146,7 @@ class Parts:
             *self.exports.list_parts(),
             *self.cloud.list_parts(),
             *self.keys.list_parts(),
+            Part("upgrade", self.upgrader.run, optional=False),
         ]
 
     def _leads_to_apps(self, port: int) -> bool:

@@ -26,6 +26,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from api.interfaces.exports import ExportName, ExportStatus
+from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
 from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
 from consensus.log.errors import StorageFull, Unavailable
@@ -302,6 +303,8 @@ class FakeNodes:
             READ_LOG: self._fail,
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
+            START_UPGRADE: self._fail,
+            READ_UPGRADE: self._read_upgrade,
             MIRROR_STATUS: lambda node, keys: world.volumes.mirror_status(node, keys),
             ADDRESS_STATUS: lambda node, request: world.addresses.read_status(node, request),
             ADDRESS_PROBE: lambda node, request: world.addresses.probe(node, request),
@@ -324,6 +327,9 @@ class FakeNodes:
 
     async def _fail(self, node_id: str, request: Any) -> Any:
         raise NodeUnreachable(f"node {node_id} does not answer: timeout")
+
+    async def _read_upgrade(self, node_id: str, request: None) -> LastUpgrade:
+        return LastUpgrade()
 
     async def _read_history(self, node_id: str, request: None) -> list[NodeVitals]:
         return [

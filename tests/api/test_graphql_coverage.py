@@ -113,6 +113,7 @@ WITHOUT = {
     "GET /stream/events": "subscriptions stream events",
     "GET /cluster/token": "a secret needs a request of its own",
     "GET /cluster/keys": ON_DEMAND,
+    "GET /cluster/upgrade": ON_DEMAND,
     "GET /auth/me": "it describes the credentials of a request, not the cluster",
     "GET /health/container/{container_id}": ON_DEMAND + "; Container.health has the current status",
     "GET /health/node/{node_id}": ON_DEMAND + "; Node has the current status and load",

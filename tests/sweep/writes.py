@@ -591,6 +591,8 @@ def _cluster(scene: Scene) -> dict[str, Any]:
         "POST /cluster/join-tokens": lambda name: Write({}),
         "DELETE /cluster/join-tokens/{token_id}": join_token,
         "POST /cluster/transfer-leader": lambda name: Write({}, status=409),
+        "POST /cluster/upgrade": lambda name: Write({"dry_run": True}),
+        "POST /cluster/upgrade/cancel": lambda name: Write(None, status=409),
         "POST /cluster/keys": lambda name: Write({"key": base64.b64encode(name.encode().ljust(32)).decode()}),
         "POST /cluster/keys/{fingerprint}/use": gossip_key,
         "DELETE /cluster/keys/{fingerprint}": gossip_key,

@@ -54,6 +54,23 @@ class AsyncClusterMethods(AsyncOperations):
         """Make another node the leader, by default the voter whose log is most complete."""
         return typed(await self.post("/cluster/transfer-leader", given({"node": node})), models.LeaderChanged)
 
+    async def start_upgrade(self, *, source: str | None = None, dry_run: bool | None = None) -> models.Upgrade:
+        """Back up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+
+        Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come
+        back.
+        """
+        body = given({"source": source, "dry_run": dry_run})
+        return typed(await self.post("/cluster/upgrade", body), models.Upgrade)
+
+    async def upgrade(self, *, source: str | None = None) -> models.Upgrade:
+        """Get the upgrade that runs, or else the last one."""
+        return typed(await self.get("/cluster/upgrade", source=source), models.Upgrade)
+
+    async def cancel_upgrade(self) -> models.Upgrade:
+        """Stop the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program."""
+        return typed(await self.post("/cluster/upgrade/cancel"), models.Upgrade)
+
     async def settings(self, **query: Scalar) -> Page[models.Setting]:
         """List the settings of the cluster."""
         return await self.list_of("/config", "settings", models.Setting, query)

@@ -52,6 +52,23 @@ class SyncClusterMethods(SyncOperations):
         """Make another node the leader, by default the voter whose log is most complete."""
         return typed(self.post("/cluster/transfer-leader", given({"node": node})), models.LeaderChanged)
 
+    def start_upgrade(self, *, source: str | None = None, dry_run: bool | None = None) -> models.Upgrade:
+        """Back up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+
+        Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come
+        back.
+        """
+        body = given({"source": source, "dry_run": dry_run})
+        return typed(self.post("/cluster/upgrade", body), models.Upgrade)
+
+    def upgrade(self, *, source: str | None = None) -> models.Upgrade:
+        """Get the upgrade that runs, or else the last one."""
+        return typed(self.get("/cluster/upgrade", source=source), models.Upgrade)
+
+    def cancel_upgrade(self) -> models.Upgrade:
+        """Stop the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program."""
+        return typed(self.post("/cluster/upgrade/cancel"), models.Upgrade)
+
     def settings(self, **query: Scalar) -> Page[models.Setting]:
         """List the settings of the cluster."""
         return self.list_of("/config", "settings", models.Setting, query)

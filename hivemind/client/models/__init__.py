@@ -12,6 +12,7 @@ backups        scheduled backups of volumes
 batch          several operations in one request
 certificates   certificates
 cloud          cloud providers, and machines there
+cluster        cluster
 cluster_images cluster images
 config_files   config files
 domains        domains
@@ -112,6 +113,10 @@ from hivemind.client.models.cloud import (
     InstanceType,
     NodePool,
     SshKey,
+)
+from hivemind.client.models.cluster import (
+    NodeUpgrade,
+    Upgrade,
 )
 from hivemind.client.models.cluster_images import (
     ClusterImage,
@@ -375,6 +380,7 @@ __all__ = [
     "NodeResources",
     "NodeSample",
     "NodeStoragePool",
+    "NodeUpgrade",
     "Observability",
     "OngoingMove",
     "Operation",
@@ -435,6 +441,7 @@ __all__ = [
     "Trigger",
     "UnwantedManifests",
     "Updated",
+    "Upgrade",
     "UsageSum",
     "User",
     "Version",

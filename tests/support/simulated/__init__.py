@@ -7,5 +7,6 @@
 | `wall_clock` | a `time.time` that follows this clock |
 | `engine` | the containers, logs and volumes of one node |
 | `programs` | the Python functions that run in containers |
+| `machines` | installed machines, whose swaps restart the daemons |
 | `apps` | an app whose programs can be counted |
 """

@@ -79,10 +79,18 @@ class SimulatedNode(Node):
         return not self._ended.is_set()
 
     def start(self) -> None:
+        self.loop.call(self.start_in_loop)
+
+    def start_in_loop(self) -> None:
         assert not self.is_running(), f"{self.name} runs already"
         self._scope, self._stop, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
         self.error = None
-        self.loop.call(self.loop.nursery.start_soon, self._run)
+        self.loop.nursery.start_soon(self._run)
+
+    async def stop_in_loop(self) -> None:
+        """Stop the daemon as `sigterm` does, from a task of the simulation."""
+        self._stop.set()
+        await self._ended.wait()
 
     def signal(self, number: signal.Signals) -> None:
         actions: dict[int, Callable[[], None]] = {signal.SIGTERM: self._stop.set, signal.SIGKILL: self._scope.cancel}

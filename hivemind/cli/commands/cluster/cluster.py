@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from hivemind.cli.commands.cluster.join_token import token
 from hivemind.cli.commands.cluster.keys import keys
+from hivemind.cli.commands.cluster.upgrade import upgrade
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.verbs import add_request
@@ -38,6 +39,7 @@ def transfer_leader(session: Session, node: str | None) -> None:
 
 cluster.add_command(keys)
 cluster.add_command(token)
+cluster.add_command(upgrade)
 add_request(
     cluster,
     "rotate-secrets-key",

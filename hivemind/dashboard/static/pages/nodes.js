@@ -9,6 +9,7 @@ import { Meter, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { AddMachine } from "./add-machine.js";
 import { Node, stateOf } from "./node.js";
+import { Upgrade } from "./upgrade.js";
 
 /** @param {string} name @param {string} label */
 const used = (name, label) => ({
@@ -42,7 +43,7 @@ export const Nodes = ({ path }) => (path.length ? html`<${Node} key=${path[0]} i
 
 function List() {
   const { rows, error } = useRows("/nodes", { every: 5 });
-  return html`<${Page} title="Nodes" actions=${html`<${AddMachine} />`} command=${["node", "ls"]}>
+  return html`<${Page} title="Nodes" actions=${html`<${Upgrade} /><${AddMachine} />`} command=${["node", "ls"]}>
     <${Table} label="nodes" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ node) => node.id}
       href=${(/** @type {any} */ node) => to("nodes", node.id)}
       filters=${{ Status: (/** @type {any} */ node) => node.status }} />

@@ -21,6 +21,21 @@ func (c *Client) TransferLeader(ctx context.Context, node string) (*types.Leader
 	return one[types.LeaderChanged](ctx, c, post, "/cluster/transfer-leader", body)
 }
 
+// StartUpgrade backs up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+func (c *Client) StartUpgrade(ctx context.Context, upgrade *types.NewUpgrade) (*types.Upgrade, error) {
+	return one[types.Upgrade](ctx, c, post, "/cluster/upgrade", upgrade)
+}
+
+// Upgrade gets the upgrade that runs, or else the last one.
+func (c *Client) Upgrade(ctx context.Context) (*types.Upgrade, error) {
+	return one[types.Upgrade](ctx, c, get, "/cluster/upgrade", nil)
+}
+
+// CancelUpgrade stops the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program.
+func (c *Client) CancelUpgrade(ctx context.Context) (*types.Upgrade, error) {
+	return one[types.Upgrade](ctx, c, post, "/cluster/upgrade/cancel", nil)
+}
+
 // GossipKeys lists the gossip keys, those in use first.
 func (c *Client) GossipKeys(ctx context.Context, query Query) (*Page[types.GossipKey], error) {
 	return list[types.GossipKey](ctx, c, "/cluster/keys", "keys", query)

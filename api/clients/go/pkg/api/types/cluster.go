@@ -29,6 +29,51 @@ type LeaderChanged struct {
 	Message        string `json:"message"`
 }
 
+// NewUpgrade is the order to upgrade the cluster.
+type NewUpgrade struct {
+	// Source: the node whose program all nodes get; by default the one with the newest program.
+	Source string `json:"source,omitempty"`
+	// DryRun: only check the cluster, and answer what would be done.
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// Upgrade is an upgrade of all nodes to the program of the node Source.
+type Upgrade struct {
+	// ID: "" for a dry run.
+	ID     string `json:"id"`
+	Status string `json:"status"`
+	Source string `json:"source"`
+	// Version: of the new program.
+	Version string `json:"version"`
+	// Digest: identifies the new program, also among programs of one version.
+	Digest     string     `json:"digest"`
+	StartedAt  time.Time  `json:"started_at"`
+	FinishedAt *time.Time `json:"finished_at"`
+	Message    string     `json:"message"`
+	// Backup: the file on the source's machine with the cluster's state before the upgrade; null if none was needed.
+	Backup   string   `json:"backup"`
+	Warnings []string `json:"warnings"`
+	// Nodes: all members. Waiting ones are in the order of their turns, which changes with the leader.
+	Nodes []NodeUpgrade `json:"nodes"`
+}
+
+// NodeUpgrade is part of what POST /cluster/upgrade answers. One node of an upgrade.
+type NodeUpgrade struct {
+	NodeID string `json:"node_id"`
+	Status string `json:"status"`
+	// Method: how it was installed: script, deb, uv, container, clone or other; "" if its version does not say.
+	Method string `json:"method"`
+	// Version: before the upgrade.
+	Version string `json:"version"`
+	// Digest: identifies its program before the upgrade; "" if its version does not say.
+	Digest  string `json:"digest"`
+	Message string `json:"message"`
+	// Command: upgrades a node with the status manual, as root on its machine.
+	Command string `json:"command"`
+	// Log: the last lines of the new program on a node that has rolled back.
+	Log []string `json:"log"`
+}
+
 // GossipKey is a key that encrypts gossip.
 type GossipKey struct {
 	// Fingerprint: identifies the key, which is never shown.

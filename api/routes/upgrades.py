@@ -1,0 +1,102 @@
+"""Upgrades of all nodes to the program of one."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.auth.access import Access
+from api.containers.upgrades import find_running_upgrade, list_upgrades
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest, NotFound, Unavailable
+from api.http.parameter import Parameter
+from api.http.responses import Response
+from api.interfaces.upgrade import CANCEL_UPGRADE, START_UPGRADE, Upgrade, UpgradeRequest
+from api.resources.route import Route
+from consensus.model.node import name_nodes
+
+
+class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The order to upgrade the cluster.
+
+    Attributes:
+        source: the node whose program all nodes get; by default the one with the newest program.
+        dry_run: only check the cluster, and answer what would be done.
+    """
+
+    source: str | None = None
+    dry_run: bool = False
+
+
+def _check_source(call: Call, source: str | None) -> None:
+    if source is not None and source not in call.state.nodes:
+        raise InvalidRequest(f"source: expected a node such as {name_nodes(call.state.nodes)}, got {source[:80]!r}")
+
+
+async def start_upgrade(call: Call) -> Response:
+    """Back up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+
+    Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come back.
+    """
+    body = await call.decode_body(NewUpgrade)
+    _check_source(call, body.source)
+    nodes = call.deps.nodes
+    request = UpgradeRequest(source=body.source, dry_run=body.dry_run)
+    upgrade = await nodes.call(call.deps.cluster.node_id, START_UPGRADE, request)
+    if not body.dry_run:
+        call.note(f"to the program {upgrade.digest[:12]} of node {upgrade.source}")
+    return Response(upgrade)
+
+
+async def get_upgrade(call: Call) -> Response:
+    """Get the upgrade that runs, or else the last one."""
+    source = call.query.text("source")
+    _check_source(call, source)
+    found, problems = await list_upgrades(call.state, call.deps.nodes, source)
+    if found:
+        return Response(found[0])
+    if source is not None and problems:
+        raise Unavailable(problems[0].message)
+    silent = f"; no answer came from {name_nodes(each.node_id for each in problems)}" if problems else ""
+    raise NotFound(f"no node knows of an upgrade{silent}")
+
+
+async def cancel_upgrade(call: Call) -> Response:
+    """Stop the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program."""
+    running = await find_running_upgrade(call.state, call.deps.nodes)
+    if running is None:
+        raise Conflict("no upgrade runs")
+    upgrade = await call.deps.nodes.call(running.source, CANCEL_UPGRADE, None)
+    call.note()
+    return Response(upgrade)
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/cluster/upgrade",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=start_upgrade,
+        body=NewUpgrade,
+        answer=Upgrade,
+        replicated=False,
+    ),
+    Route(
+        method="GET",
+        path="/cluster/upgrade",
+        access=Access.ADMIN,
+        permission="cluster:read",
+        handler=get_upgrade,
+        parameters=(Parameter("source", description="only an upgrade to the program of this node"),),
+        answer=Upgrade,
+    ),
+    Route(
+        method="POST",
+        path="/cluster/upgrade/cancel",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=cancel_upgrade,
+        answer=Upgrade,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,64 @@
+"""``hivemind cluster upgrade --ssh``: runs the install script on nodes whose daemons cannot upgrade themselves."""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session
+from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
+from hivemind.client.address import path_part
+
+_SETTLE_S = 120.0
+_PAUSE_S = 1.5
+_CHECKS = """\
+[ "$(id -u)" -eq 0 ] || { echo 'error: expected root: log in as root, or use --sudo' >&2; exit 1; }
+[ -L /usr/local/lib/hivemind/current ] || { echo 'error: the install script has not installed this node' >&2; exit 1; }
+"""
+
+
+def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> bool:
+    """Give the program of `source` to the nodes that the install script can upgrade, one at a time.
+
+    Returns whether there were any. Raises click.ClickException at the first node that does not get the program.
+    """
+    done: set[str] = set()
+    while True:
+        # Each plan checks the cluster again, and has the present leader last.
+        nodes = _wait_for_plan(session, source)["nodes"]
+        left = [node for node in nodes if node["status"] == "manual" and node["method"] in ("", "script")]
+        if failed := done & {node["node_id"] for node in left}:
+            raise click.ClickException(f"node {failed.pop()} does not run the new program after its install script")
+        if not left:
+            return bool(done)
+        _run_installer(session, left[0], user, sudo=sudo)
+        done.add(left[0]["node_id"])
+
+
+def _wait_for_plan(session: Session, source: str) -> dict[str, Any]:
+    """Return a dry run as soon as the cluster is whole. Raises ClientError."""
+    body, deadline_s = {"source": source, "dry_run": True}, time.monotonic() + _SETTLE_S
+    while True:
+        try:
+            return dict(session.ask(lambda client: client.post("/cluster/upgrade", body)))
+        except (ServerUnreachable, ApiError) as error:
+            is_passing = error.status in (409, 503) if isinstance(error, ApiError) else True
+            if not is_passing or isinstance(error, UntrustedServer) or time.monotonic() > deadline_s:
+                raise
+        time.sleep(_PAUSE_S)
+
+
+def _run_installer(session: Session, node: dict[str, Any], user: str, *, sudo: bool) -> None:
+    address = session.ask(lambda client: client.get(f"/nodes/{path_part(node['node_id'])}"))["address"]
+    click.echo(f"{node['node_id']}: running the install script as {user}@{address}", err=True)
+    command = ["ssh", "-l", user, "--", address, "sudo -n sh -s" if sudo else "sh -s"]
+    try:
+        # Standard output is for the report, which may be JSON.
+        done = subprocess.run(command, input=f"{_CHECKS}{node['command']}\n".encode(), stdout=2, check=False)
+    except FileNotFoundError:
+        raise click.ClickException("ssh is not installed on this machine") from None
+    if done.returncode != 0:
+        raise click.ClickException(f"node {node['node_id']} was not upgraded: ssh ended with {done.returncode}")

@@ -1,0 +1,60 @@
+"""Follows an upgrade of the cluster, also while the node that answers restarts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import trio
+
+from hivemind.cli.connection.session import Session
+from hivemind.cli.output.progress import show_bar
+from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
+
+_PAUSE_S = 1.5
+_SILENCE_S = 600.0
+"""Longer than a node takes to return to its previous program."""
+_TURNS = ("waiting", "upgrading", "upgraded", "rolled_back", "failed")
+
+
+def follow_upgrade(session: Session, upgrade: dict[str, Any]) -> dict[str, Any]:
+    """Show the steps of a running upgrade, and return it when it has ended. Raises ClientError."""
+    with show_bar("upgrading") as progress:
+        said: dict[str, str] = {}
+
+        def say(topic: str, line: str) -> None:
+            if line and said.get(topic) != line:
+                progress.say(line)
+            said[topic] = line
+
+        def show(now: dict[str, Any]) -> None:
+            turns = [node for node in now["nodes"] if node["status"] in _TURNS]
+            for node in turns:
+                if node["status"] in ("upgrading", "upgraded"):
+                    say(f"node {node['node_id']}", f"{node['node_id']}: {node['message'] or node['status']}")
+            say("upgrade", now["message"] if now["status"] == "running" else "")
+            if turns:
+                progress.update(sum(node["status"] == "upgraded" for node in turns), len(turns))
+
+        return session.run(lambda client: _wait(client, upgrade, show, lambda line: say("server", line)))
+
+
+async def _wait(
+    client: Client, upgrade: dict[str, Any], show: Callable[[dict[str, Any]], None], remark: Callable[[str], None]
+) -> dict[str, Any]:
+    heard_at_s = trio.current_time()
+    show(upgrade)
+    while upgrade["status"] == "running":
+        await trio.sleep(_PAUSE_S)
+        try:
+            upgrade = await client.get("/cluster/upgrade", source=upgrade["source"])
+        except (ServerUnreachable, ApiError) as error:
+            is_passing = error.status in (429, 502, 503, 504) if isinstance(error, ApiError) else True
+            if not is_passing or isinstance(error, UntrustedServer) or trio.current_time() - heard_at_s > _SILENCE_S:
+                raise
+            remark(f"no news from {client.server} now; waiting")
+        else:
+            heard_at_s = trio.current_time()
+            remark("")
+            show(upgrade)
+    return upgrade

@@ -1,0 +1,45 @@
+"""The commands for nodes that only a person can upgrade. Pure."""
+
+from __future__ import annotations
+
+import shlex
+
+from consensus.model.node import NodeFacts
+from hivemind.installation.services import Installation, Method
+
+_DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+def make_install_command(source: NodeFacts, public_key_pin: str | None) -> str:
+    """Return the command that installs the program of `source`. `public_key_pin` is None for a node without TLS."""
+    host = f"[{source.address}]" if ":" in source.address else source.address
+    url = shlex.quote(f"{'https' if public_key_pin else 'http'}://{host}:{source.api_port}/install")
+    options = f"-fsSk --pinnedpubkey {shlex.quote(public_key_pin)}" if public_key_pin else "-fsS"
+    return f"curl {options} {url} | sh"
+
+
+def explain_manual_upgrade(
+    node: NodeFacts, installed: Installation | None, version: str, install_command: str
+) -> tuple[str, str]:
+    """Return why a node is not upgraded with the others, and its command, which is "" if none is known.
+
+    `installed` is None for a node whose version does not describe its installation. `version` is the new one.
+    """
+    if installed is None:
+        why = "its version is too old to upgrade itself; for packages and containers, see `hivemind help upgrading`"
+        return why, install_command
+    match installed.method:
+        case Method.SCRIPT:
+            return installed.obstacle, install_command
+        case Method.DEB:
+            architecture = _DEBIAN_ARCHITECTURES.get(node.architecture, node.architecture)
+            return "it has the Debian package", f"apt install --reinstall ./hivemind_{version}_{architecture}.deb"
+        case Method.UV:
+            wheel = f"./hivemind-{version}-py3-none-any.whl"
+            return "it was installed by uv", f"uv tool install --force {wheel} && systemctl restart hivemind"
+        case Method.CONTAINER:
+            why = "it runs in a container; afterwards, repeat its `docker run` with the new image"
+            return why, "docker stop hivemind && docker rm hivemind"
+        case Method.CLONE:
+            return "it runs from a clone; afterwards, restart its daemon", "git pull"
+    return "it was installed by another tool; upgrade it with that tool, and restart its daemon", ""

@@ -1,0 +1,213 @@
+"""Takes the nodes of one upgrade through their swaps, one at a time."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from api.interfaces.upgrade import NodeUpgradeStatus, Upgrade, UpgradeStatus
+from consensus.encoding.timestamp import format_utc
+from consensus.model.node import name_nodes
+from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, LONGEST_SWAP_S, Swap, SwapRequest, SwapState
+from hivemind.upgrade import plan
+from hivemind.upgrade.plan import Survey
+from runtime.container_access import GatewayError, NodeUnreachable
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+SETTLE_S = 120.0
+"""How long the cluster may take to be whole again between two nodes."""
+_UNBEGUN_S = 60.0
+"""How long a node may show no new swap after a request whose answer was lost."""
+_LOOK_S = 1.0
+
+
+class _Stopped(Exception):
+    """The upgrade cannot go on; the text says why."""
+
+
+class _Cancelled(Exception):
+    """A person has cancelled the upgrade, and no node is in a swap of it."""
+
+
+def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrade:
+    """Return `upgrade` as ended. A node in mid-swap counts as failed, as nobody has seen it come back."""
+    nodes = [
+        replace(each, status=NodeUpgradeStatus.FAILED, message="the outcome of its swap is unknown")
+        if each.status is NodeUpgradeStatus.UPGRADING
+        else each
+        for each in upgrade.nodes
+    ]
+    return replace(upgrade, status=status, message=message, finished_at=format_utc(time.time()), nodes=nodes)
+
+
+def conclude_upgrade(upgrade: Upgrade) -> Upgrade:
+    """Return `upgrade` as ended after the last waiting node."""
+    if manual := [each.node_id for each in upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL]:
+        return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{name_nodes(manual)} must be upgraded by hand")
+    return end_upgrade(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the program of {upgrade.source}")
+
+
+class Rollout:
+    """One upgrade. `upgrade` is its present state.
+
+    Args:
+        survey: asks all nodes.
+        store: keeps the upgrade for later runs of the daemon.
+    """
+
+    def __init__(
+        self,
+        upgrade: Upgrade,
+        nodes: Nodes,
+        *,
+        survey: Callable[[], Awaitable[Survey]],
+        store: Callable[[Upgrade], Awaitable[None]],
+    ) -> None:
+        self.upgrade = upgrade
+        self._nodes = nodes
+        self._survey = survey
+        self._store = store
+        self._is_cancelled = False
+        self._troubles_before: dict[str, set[str]] = {}
+        """Of the nodes whose swaps have begun."""
+
+    def cancel(self) -> None:
+        """Let no further node begin its swap."""
+        self._is_cancelled = True
+        self.upgrade = replace(self.upgrade, message="cancelled: no further node is upgraded")
+
+    async def run(self) -> None:
+        """Return when the upgrade has ended, for whatever reason. An unexpected error ends it, too, and is raised."""
+        try:
+            await self._upgrade_nodes()
+            self.upgrade = conclude_upgrade(self.upgrade)
+        except _Stopped as error:
+            self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, str(error))
+        except _Cancelled:
+            self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.CANCELLED, "the upgrade was cancelled")
+        except Exception:
+            message = f"an internal error: see the log of node {self.upgrade.source}"
+            self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, message)
+            await self._store(self.upgrade)
+            raise
+        report = log.warning if self.upgrade.status is UpgradeStatus.FAILED else log.info
+        report("upgrade_ended", status=self.upgrade.status.value, reason=self.upgrade.message)
+        await self._store(self.upgrade)
+
+    async def _upgrade_nodes(self) -> None:
+        while True:
+            survey = await self._wait_until_whole()
+            self._drop_former_members(survey)
+            waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
+            if not waiting:
+                break
+            if self._is_cancelled:
+                raise _Cancelled
+            await self._upgrade_node(plan.order_turns(waiting, survey)[0], survey)
+        # A node may have joined with the old program, or gone back to it, since the plan was made.
+        manual = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL}
+        current = {node_id for node_id, each in survey.list_described() if each.digest == self.upgrade.digest}
+        if behind := survey.installations.keys() - current - manual:
+            raise _Stopped(f"meanwhile, {name_nodes(behind)} got another program")
+
+    async def _wait_until_whole(self) -> Survey:
+        """Return when the next daemon may restart. Raises _Stopped, _Cancelled."""
+        began_at_s = trio.current_time()
+        while True:
+            survey = await self._survey()
+            swaps = list(plan.list_open_swaps(survey))
+            reasons = [*plan.list_absences(survey), *self._list_new_troubles(survey), *swaps]
+            if not reasons:
+                self._say("")
+                return survey
+            if self._is_cancelled:
+                raise _Cancelled
+            if trio.current_time() - began_at_s > SETTLE_S + (LONGEST_SWAP_S if swaps else 0.0):
+                raise _Stopped("; ".join(reasons))
+            self._say(f"waiting: {'; '.join(reasons)}")
+            await trio.sleep(_LOOK_S)
+
+    def _list_new_troubles(self, survey: Survey) -> list[str]:
+        return [
+            f"since the upgrade of node {node_id}, {trouble}"
+            for node_id, before in self._troubles_before.items()
+            for trouble in sorted(plan.list_troubles(survey.state, node_id) - before)
+        ]
+
+    def _drop_former_members(self, survey: Survey) -> None:
+        members = {node.id for node in survey.list_members()}
+        self.upgrade = replace(self.upgrade, nodes=[each for each in self.upgrade.nodes if each.node_id in members])
+
+    async def _upgrade_node(self, node_id: str, survey: Survey) -> None:
+        """Return when the node runs the new program for good. Raises _Stopped."""
+        before = survey.installations[node_id]
+        if before is not None and before.digest == self.upgrade.digest:
+            await self._mark(node_id, NodeUpgradeStatus.CURRENT)
+            return
+        self._troubles_before[node_id] = plan.list_troubles(survey.state, node_id)
+        await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "fetching the program")
+        try:
+            swap = await self._swap(node_id, before.swap if before is not None else None)
+        except _Stopped as error:
+            await self._mark(node_id, NodeUpgradeStatus.FAILED, str(error))
+            raise _Stopped(f"node {node_id} was not upgraded: {error}") from error
+        if swap.state is SwapState.ROLLED_BACK:
+            await self._mark(node_id, NodeUpgradeStatus.ROLLED_BACK, swap.reason, log=list(swap.log))
+            raise _Stopped(f"node {node_id} has returned to its previous program: {swap.reason}")
+        await self._mark(node_id, NodeUpgradeStatus.UPGRADED)
+
+    async def _swap(self, node_id: str, earlier: Swap | None) -> Swap:
+        """Return the node's swap when it is final. `earlier` is its last one before. Raises _Stopped."""
+        request = SwapRequest(source=self.upgrade.source, digest=self.upgrade.digest)
+        problem = "it shows no swap of its program"
+        try:
+            await self._nodes.call(node_id, BEGIN_SWAP, request)
+        except NodeUnreachable as error:
+            # The daemon may have been restarted before its answer was sent.
+            problem = str(error)
+        except GatewayError as error:
+            raise _Stopped(str(error)) from error
+        await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "restarting")
+        began_at_s = trio.current_time()
+        with trio.move_on_after(LONGEST_SWAP_S + SETTLE_S):
+            while True:
+                await trio.sleep(_LOOK_S)
+                try:
+                    installed = await self._nodes.call(node_id, INSTALLATION, None)
+                except GatewayError:
+                    # Expected while its daemon restarts; the time limit ends the wait.
+                    continue
+                swap = installed.swap
+                if swap is None or swap == earlier or swap.digest != request.digest:
+                    if trio.current_time() - began_at_s > _UNBEGUN_S:
+                        raise _Stopped(problem)
+                elif swap.state.is_final:
+                    return swap
+                elif swap.state is SwapState.ROLLING_BACK:
+                    await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "returning to its previous program")
+                elif installed.digest == request.digest:
+                    await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "checking that it keeps running")
+        raise _Stopped(
+            f"it has not come back within {LONGEST_SWAP_S + SETTLE_S:g} s; see `journalctl -u hivemind` on its machine"
+        )
+
+    def _say(self, message: str) -> None:
+        if not self._is_cancelled:
+            self.upgrade = replace(self.upgrade, message=message)
+
+    async def _mark(self, node_id: str, status: NodeUpgradeStatus, message: str = "", **fields: Any) -> None:
+        nodes = [
+            replace(each, status=status, message=message, **fields) if each.node_id == node_id else each
+            for each in self.upgrade.nodes
+        ]
+        if nodes != self.upgrade.nodes:
+            self.upgrade = replace(self.upgrade, nodes=nodes)
+            log.info("upgrade_step", node=node_id, status=status.value, step=message)
+            await self._store(self.upgrade)

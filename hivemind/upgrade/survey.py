@@ -1,0 +1,33 @@
+"""Asks all nodes which program they run."""
+
+from __future__ import annotations
+
+from api.containers.each_node import ask_nodes
+from consensus.raft import RaftNode
+from consensus.replica.state_machine import StateMachine
+from hivemind.installation.services import INSTALLATION, Installation
+from hivemind.upgrade.plan import Survey
+from runtime.container_access import NodeUnreachable
+from runtime.peers.errors import PeerRefusal
+from runtime.peers.nodes import Nodes
+
+
+async def survey_cluster(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> Survey:
+    """Return what all nodes say now. A node without an answer is part of the result, not an error."""
+
+    async def ask(node_id: str) -> Installation | None:
+        try:
+            return await nodes.call(node_id, INSTALLATION, None)
+        except NodeUnreachable as error:
+            if isinstance(error.__cause__, PeerRefusal) and error.__cause__.code == "unknown_service":
+                return None
+            raise
+
+    answers, problems = await ask_nodes(fsm.state, None, ask)
+    return Survey(
+        state=fsm.state,
+        leader=raft.leader_id,
+        voters=raft.voters,
+        installations=answers,
+        silent={each.node_id: each.message for each in problems},
+    )

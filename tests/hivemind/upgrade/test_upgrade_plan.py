@@ -1,0 +1,89 @@
+"""Which program is the newest, and what an upgrade does with each kind of node."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from api.interfaces.upgrade import UpgradeRefused
+from consensus.model.node import Node, NodeFacts, NodeStatus
+from consensus.store.persistent_map import Map
+from consensus.store.state import State
+from hivemind.installation.services import Installation, Method, Swap, SwapState
+from hivemind.upgrade import plan
+from hivemind.upgrade.commands import make_install_command
+
+FACTS = NodeFacts(address="fd00::1", api_port=4483, peer_port=7946, architecture="arm64", version="0.0.9")
+
+
+def program(digest: str, *, at_s: float | None = None, **fields: Any) -> Installation:
+    swap = None if at_s is None else Swap(state=SwapState.CONFIRMED, digest=digest, began_at_s=at_s)
+    return replace(
+        Installation(method=Method.SCRIPT, version="0.9.0", digest=digest, feature_level=4, swap=swap), **fields
+    )
+
+
+def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation | None) -> plan.Survey:
+    nodes = {name: Node(id=name, facts=FACTS, status=status, status_since_s=0, joined_at_s=0) for name in installations}
+    return plan.Survey(
+        state=State(nodes=Map(nodes)), leader="a", voters=("a", "b", "c"), installations=installations, silent={}
+    )
+
+
+@pytest.mark.parametrize(
+    ("newer", "older"),
+    [
+        (program("new", feature_level=5), program("old", at_s=9, version="1.0")),
+        (program("new", version="0.10.0"), program("old", at_s=9)),
+        (program("new", at_s=2), program("old", at_s=1)),
+        (program("new", at_s=2), program("old")),
+        (program("new", at_s=2), program("old", swap=Swap(state=SwapState.ROLLED_BACK, digest="new", began_at_s=3))),
+        (program("new", at_s=2), program("old", swap=Swap(state=SwapState.TRYING, digest="new", began_at_s=3))),
+        (program("new"), None),
+    ],
+)
+def test_the_newest_program_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
+    for (new, old), asked in itertools.product(("ab", "ba"), "ab"):
+        assert plan.choose_source(survey(**{new: newer, old: older}), asked) == new
+
+
+def test_programs_without_an_order_are_refused() -> None:
+    with pytest.raises(UpgradeRefused, match="--from"):
+        plan.choose_source(survey(a=program("one"), b=program("other")), "a")
+
+
+@pytest.mark.parametrize("status", NodeStatus)
+def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) -> None:
+    absences = list(plan.list_absences(survey(status, a=program("old"))))
+    assert bool(absences) == (status not in (NodeStatus.READY, NodeStatus.LEFT))
+
+
+def test_nodes_without_a_vote_are_first_and_the_leader_is_last() -> None:
+    assert plan.order_turns("abcd", survey()) == ["d", "b", "c", "a"]
+
+
+@pytest.mark.parametrize("method", Method)
+def test_a_node_that_cannot_swap_gets_a_reason_and_its_command(method: Method) -> None:
+    found = survey(a=program("old", method=method, obstacle="no systemd"))
+    (node,) = plan.plan_nodes(found, program("new"), make_install_command(FACTS, "sha256//a+b="))
+    assert (node.status, bool(node.message)) == ("manual", True)
+    assert (
+        node.command
+        == {
+            Method.SCRIPT: "curl -fsSk --pinnedpubkey sha256//a+b= 'https://[fd00::1]:4483/install' | sh",
+            Method.DEB: "apt install --reinstall ./hivemind_0.9.0_arm64.deb",
+            Method.UV: "uv tool install --force ./hivemind-0.9.0-py3-none-any.whl && systemctl restart hivemind",
+            Method.CONTAINER: "docker stop hivemind && docker rm hivemind",
+            Method.CLONE: "git pull",
+            Method.OTHER: "",
+        }[method]
+    )
+
+
+def test_the_restart_of_the_only_voter_is_announced() -> None:
+    found = replace(survey(a=program("old"), b=program("new")), voters=("a",))
+    (warning,) = plan.list_warnings(found, plan.plan_nodes(found, program("new"), ""))
+    assert "node a restarts" in warning

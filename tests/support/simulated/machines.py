@@ -1,0 +1,93 @@
+"""Installed machines for a simulated cluster. A swap restarts the node's daemon, but replaces no file."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from typing import Any
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from consensus.log.features import LEVEL
+from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, Installation, Method, Swap, SwapRequest, SwapState
+from runtime.container_access import GatewayError
+from runtime.peers.nodes import Nodes, Service
+from tests.support.simulated.cluster import current_node
+
+OLD, NEW = "0" * 64, "1" * 64
+TRIAL_S = 4.0
+
+
+class Machine:
+    """Attributes:
+    outcome: of its swaps: "confirmed", "rolled back", "refused", "ignored" or "gone".
+    is_released: whether its next daemon has a version without the services.
+    """
+
+    def __init__(self, swaps: list[tuple[str, str]]) -> None:
+        self.installed = Installation(method=Method.SCRIPT, version="0.1.0", digest=OLD, feature_level=LEVEL)
+        self.outcome = "confirmed"
+        self.is_released = False
+        self._swaps = swaps
+
+    def change(self, **fields: Any) -> None:
+        self.installed = replace(self.installed, **fields)
+
+    def install(self, digest: str) -> None:
+        """As the install script does."""
+        self.change(digest=digest, swap=Swap(state=SwapState.CONFIRMED, digest=digest, began_at_s=time.time()))
+
+    async def describe(self, _: None) -> Installation:
+        return self.installed
+
+    async def begin(self, request: SwapRequest) -> Swap:
+        if self.outcome == "refused":
+            raise GatewayError("the program cannot be installed: no space left")
+        swap = Swap(state=SwapState.TRYING, digest=request.digest, began_at_s=time.time())
+        if self.outcome != "ignored":
+            self.change(swap=swap)
+            current_node.get().loop.nursery.start_soon(self._watch, swap)
+        return swap
+
+    async def _watch(self, swap: Swap) -> None:
+        node = current_node.get()
+        self._swaps.append(("begin", node.name))
+        await trio.sleep(0.5)
+        await node.stop_in_loop()
+        if self.outcome == "gone":
+            return
+        await trio.sleep(2)
+        if self.outcome == "confirmed":
+            self.change(digest=swap.digest)
+            node.start_in_loop()
+            await trio.sleep(TRIAL_S)
+            self.change(swap=replace(swap, state=SwapState.CONFIRMED))
+        else:
+            reason, log = "the new daemon ended", ("ImportError: \x1b[2Jlasers",)
+            self.change(swap=replace(swap, state=SwapState.ROLLED_BACK, reason=reason, log=log))
+            node.start_in_loop()
+        self._swaps.append(("end", node.name))
+
+
+class Machines:
+    """The machines of all daemons that start from now on, by node number. `swaps` lists each begin and end."""
+
+    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+        self.swaps: list[tuple[str, str]] = []
+        self._by_number: dict[int, Machine] = defaultdict(lambda: Machine(self.swaps))
+        serve = Nodes.serve
+
+        def serve_simulated(nodes: Nodes, service: Service[Any, Any], handler: Any) -> None:
+            machine = self[current_node.get().number]
+            if service is INSTALLATION or service is BEGIN_SWAP:
+                if not machine.is_released:
+                    serve(nodes, service, machine.describe if service is INSTALLATION else machine.begin)
+            elif not (machine.is_released and service.name.startswith("upgrade.")):
+                serve(nodes, service, handler)
+
+        patch.setattr(Nodes, "serve", serve_simulated)
+
+    def __getitem__(self, number: int) -> Machine:
+        return self._by_number[number]
