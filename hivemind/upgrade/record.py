@@ -54,6 +54,7 @@ class Record:
         try:
             await trio.Path(self._folder).mkdir(mode=0o700, exist_ok=True)
             await raft.export_state(path)
+            await trio.Path(path).chmod(0o600)
             await trio.to_thread.run_sync(read_snapshot, path)
         except (OSError, RaftError, ValueError) as error:
             raise UpgradeRefused(f"the state could not be backed up to {path}: {error}") from error

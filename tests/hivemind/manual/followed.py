@@ -62,7 +62,7 @@ ELSEWHERE = {
     "volume-copies": "tests/e2e/test_volume_copies.py",
 }
 """In the tests of their subjects, which have what they need."""
-MACHINES = ("install", "recovery")
+MACHINES = ("install", "recovery", "upgrading")
 """On machines with a Debian of their own, by those of `tests/e2e` that use `typed`, and `-m soak`."""
 ON_HOSTS = (
     "hivemind admin install-service",

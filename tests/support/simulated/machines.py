@@ -10,6 +10,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from api.interfaces.upgrade import START_UPGRADE
 from consensus.log.features import LEVEL
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, Installation, Method, Swap, SwapRequest, SwapState
 from runtime.container_access import GatewayError
@@ -81,10 +82,12 @@ class Machines:
 
         def serve_simulated(nodes: Nodes, service: Service[Any, Any], handler: Any) -> None:
             machine = self[current_node.get().number]
-            if service is INSTALLATION or service is BEGIN_SWAP:
-                if not machine.is_released:
-                    serve(nodes, service, machine.describe if service is INSTALLATION else machine.begin)
-            elif not (machine.is_released and service.name.startswith("upgrade.")):
+            if machine.is_released and service.name.startswith(("upgrade.", "installation.")):
+                return
+            if service is START_UPGRADE:
+                serve(nodes, INSTALLATION, machine.describe)
+                serve(nodes, BEGIN_SWAP, machine.begin)
+            if service is not INSTALLATION and service is not BEGIN_SWAP:
                 serve(nodes, service, handler)
 
         patch.setattr(Nodes, "serve", serve_simulated)
