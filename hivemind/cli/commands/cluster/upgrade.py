@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.cluster.upgrade_by_ssh import upgrade_by_ssh
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.exits import Exit
 from hivemind.cli.output.printing import show, warn
@@ -67,9 +66,12 @@ def upgrade(
     if follows:
         _print_heading(found, err=session.output != "table")
         found = _follow(session, found)
-    if ssh is not None and found["status"] == "incomplete" and upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
-        # It waits for the last node's trial, and finds out which nodes are left.
-        found = _follow(session, session.ask(lambda client: _start(client, found["source"])))
+    if ssh is not None and found["status"] == "incomplete":
+        from hivemind.cli.commands.cluster.upgrade_by_ssh import upgrade_by_ssh
+
+        if upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
+            # Another upgrade waits for the last node's trial, and finds out which nodes are left.
+            found = _follow(session, session.ask(lambda client: _start(client, found["source"])))
     _report(session, found, has_heading=not follows)
     if found["status"] not in ("running", "completed") and not (cancel and found["status"] == "cancelled"):
         sys.exit(Exit.GENERAL)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import subprocess
-import time
 from typing import Any
 
 import click
+import trio
 
 from hivemind.cli.connection.session import Session
-from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
+from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
 from hivemind.client.address import path_part
 
 _SETTLE_S = 120.0
@@ -28,7 +28,7 @@ def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> b
     done: set[str] = set()
     while True:
         # Each plan checks the cluster again, and has the present leader last.
-        nodes = _wait_for_plan(session, source)["nodes"]
+        nodes = session.run(lambda client: _wait_for_plan(client, source))["nodes"]
         left = [node for node in nodes if node["status"] == "manual" and node["method"] in ("", "script")]
         if failed := done & {node["node_id"] for node in left}:
             raise click.ClickException(f"node {failed.pop()} does not run the new program after its install script")
@@ -38,17 +38,17 @@ def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> b
         done.add(left[0]["node_id"])
 
 
-def _wait_for_plan(session: Session, source: str) -> dict[str, Any]:
+async def _wait_for_plan(client: Client, source: str) -> dict[str, Any]:
     """Return a dry run as soon as the cluster is whole. Raises ClientError."""
-    body, deadline_s = {"source": source, "dry_run": True}, time.monotonic() + _SETTLE_S
+    deadline_s = trio.current_time() + _SETTLE_S
     while True:
         try:
-            return dict(session.ask(lambda client: client.post("/cluster/upgrade", body)))
+            return dict(await client.post("/cluster/upgrade", {"source": source, "dry_run": True}))
         except (ServerUnreachable, ApiError) as error:
             is_passing = error.status in (409, 503) if isinstance(error, ApiError) else True
-            if not is_passing or isinstance(error, UntrustedServer) or time.monotonic() > deadline_s:
+            if not is_passing or isinstance(error, UntrustedServer) or trio.current_time() > deadline_s:
                 raise
-        time.sleep(_PAUSE_S)
+        await trio.sleep(_PAUSE_S)
 
 
 def _run_installer(session: Session, node: dict[str, Any], user: str, *, sudo: bool) -> None:
