@@ -175,6 +175,7 @@ class Daemon:
     async def _stop(self, parts: Parts, *, left: bool) -> None:
         """Accepts no more requests and finishes those in flight; a node that has left also removes its containers."""
         if not left:
+            await parts.addresses.prepare_stop()
             await parts.cluster.shutdown.hand_over()
         service_manager.stopping()
         parts.api.shutdown.set()
@@ -191,6 +192,7 @@ class Daemon:
 
     async def _clean_up(self, parts: Parts) -> None:
         """Returns when this node's containers and networks are gone from the machine, or after a time limit."""
+        await parts.addresses.holder.remove()
         with trio.move_on_after(CLEAN_UP_TIMEOUT_S):
             own = labels.own_labels(self.core.identity.cluster_id, self.core.node_id)
             await leaving.until_no_containers(self.core.engine, own)

@@ -16,6 +16,7 @@ from functools import partial
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
+from hivemind.node.address_parts import AddressParts
 from hivemind.node.api_deps import make_api_deps
 from hivemind.node.certificate_parts import CertificateParts
 from hivemind.node.cloud_parts import CloudParts
@@ -76,6 +77,7 @@ class Parts:
         )
         self.pipelines = PipelineParts(core, self.images, conditions, secrets, urls, caught_up)
         self.proxy = ProxyParts(core, self.network.traffic, self.certificates, secrets, conditions, caught_up)
+        self.addresses = AddressParts(core, self.proxy.driver, caught_up)
         self.containers: ContainerParts = ContainerParts(
             core,
             membership,
@@ -143,6 +145,7 @@ class Parts:
             *self.images.list_parts(),
             *self.pipelines.list_parts(),
             *self.proxy.list_parts(),
+            *self.addresses.list_parts(),
             *self.exports.list_parts(),
             *self.cloud.list_parts(),
             *self.keys.list_parts(),

@@ -39,7 +39,7 @@ class ProxyParts:
 
         to_api, self.api_connections = trio.open_memory_channel[trio.SocketStream](0)
         requests = config.data_dir / "proxy" / "requests.log"
-        self._driver = ProxyDriver(
+        self.driver = ProxyDriver(
             node_id=node_id,
             fsm=fsm,
             dialer=Dialer(node_id, core.channel),
@@ -58,16 +58,16 @@ class ProxyParts:
 
         self._log = AccessLog(requests)
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
-        self.figures = self._driver.figures
+        self.figures = self.driver.figures
         """Of the requests to apps."""
-        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self._driver.find_busy)
+        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy)
 
     def has_opened(self, port: int) -> bool:
-        return port in self._driver.open_ports
+        return port in self.driver.open_ports
 
     def list_parts(self) -> list[Part]:
-        return [Part("proxy", self._driver.run), Part("access-log", self._log.run)]
+        return [Part("proxy", self.driver.run), Part("access-log", self._log.run)]
 
     async def remove(self) -> None:
         """For a node that is no longer in the cluster."""
-        await self._driver.remove()
+        await self.driver.remove()

@@ -1,6 +1,15 @@
 """The floating addresses of this node.
 
-services  what other nodes ask about them
-listeners lets the API, the proxy and published ports answer at them
-probe     finds out whether an address is on a subnet of this machine, and whether another machine uses it
+services     what other nodes ask about them
+listeners    lets the API, the proxy and published ports answer at them
+probe        finds out whether an address is on a subnet of this machine, and whether another machine uses it
+holder       keeps keepalived in step with the state, and answers the other nodes
+sites        pure: the interface, the source and the peers for an address
+vrrp         pure: keepalived's configuration and the priorities
+keepalived   the process
+controls     the files by which the daemon steers the priorities
+gateways     pings the routers
+handover     moves an address from a node that still runs
+connections  lets open connections end at the former holder
+kernel       reads and changes the machine's addresses
 """

@@ -44,7 +44,26 @@ class ProbeResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
     problem: str = ""
 
 
+class Sources(Struct, frozen=True):
+    """For each floating address, the own address from which a node speaks VRRP."""
+
+    node_id: str
+    by_address: dict[str, str]
+
+
+class ForwardRequest(Struct, frozen=True):
+    """`source` is the holder's own address. With `take`, the handover begins; without, it goes on."""
+
+    address: str
+    source: str
+    take: bool
+
+
 ADDRESS_STATUS = Service("address.status", NOTHING, dict[str, AddressStatus], 2.0)
 """Answers by address, for those that the node is a candidate for or still has."""
 ADDRESS_PROBE = Service("address.probe", ProbeRequest, ProbeResult, 8.0)
 """Asks the node's LAN for the address, which takes up to 2 s."""
+ADDRESS_MEET = Service("address.meet", Sources, Sources, 3.0)
+"""Exchanges the sources. When it returns, the called node's adverts go to the caller, too."""
+ADDRESS_FORWARD = Service("address.forward", ForwardRequest, NOTHING, 3.0)
+"""Asks a node to be the successor in a handover. An unfit node refuses."""

@@ -159,7 +159,8 @@ class ProxyDriver:
         self._reload_after_s = self._again_at_s = -math.inf
         self._backoff = Backoff(first_s=1.0, last_s=30.0)
         self._updating = trio.Lock()
-        self._is_removed = False
+        self._is_removed = self._wants_reload = False
+        self._waiting = trio.CancelScope()
         self._seen = State()
         self._overlay: LocalOverlay | None = None
 
@@ -207,13 +208,17 @@ class ProxyDriver:
     async def _follow(self, nursery: trio.Nursery) -> None:
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
+            self._waiting = trio.CancelScope()
+            if self._wants_reload:
+                self._wants_reload, self._serving, self._again_at_s = False, None, -math.inf
             if await self._has_changed(state) or trio.current_time() >= self._again_at_s:
                 async with self._updating:
                     if self._is_removed:
                         return
                     await self._update(state, nursery)
             self._haproxy.limit_messages()
-            with trio.move_on_at(min(self._again_at_s, trio.current_time() + WATCH_S)) as wait:
+            self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
+            with self._waiting as wait:
                 await self._fsm.watch.wait_past(index)
             if wait.cancelled_caught and self._serving is not None:
                 await self._look_after()
@@ -265,6 +270,18 @@ class ProxyDriver:
     def open_ports(self) -> frozenset[int]:
         """The ports that HAProxy answers."""
         return self._held
+
+    @property
+    def pid_file(self) -> Path:
+        return self._haproxy.pid_file
+
+    def is_alive(self) -> bool:
+        return self._haproxy.is_alive()
+
+    def end_keep_alives(self) -> None:
+        """Reload soon, after which the old workers close each connection of a client after its next response."""
+        self._wants_reload = True
+        self._waiting.cancel()
 
     async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
         """Return those of the replicas that are answering a request of this proxy. Raises ProxyError."""

@@ -105,6 +105,13 @@ class Haproxy:
     def config_path(self) -> Path:
         return self._folder / "haproxy.cfg"
 
+    @property
+    def pid_file(self) -> Path:
+        return self._folder / "pid"
+
+    def is_alive(self) -> bool:
+        return self._pid() is not None
+
     async def processes(self) -> Processes | None:
         """None if HAProxy does not run. While it starts again for a reload, this waits for it. Raises ProxyError."""
         with trio.move_on_after(_COMMAND_TIMEOUT_S):
@@ -123,7 +130,7 @@ class Haproxy:
     def _pid(self) -> int | None:
         """The process that was started last, if it is still there."""
         try:
-            pid = int((self._folder / "pid").read_text())
+            pid = int(self.pid_file.read_text())
             name, state = _NAME_AND_STATE.findall(Path(f"/proc/{pid}/stat").read_text())[0]
         except (OSError, ValueError, IndexError):
             return None
@@ -197,7 +204,7 @@ class Haproxy:
         with self._requests.open("ab") as requests, self._errors.open("ab") as messages:
             # The shell ends at once, so that HAProxy is nobody's child and outlives the daemon.
             await trio.run_process(
-                ["/bin/sh", "-c", _START, str(_LOG_BLOCKS), str(self._folder / "pid"), *command],
+                ["/bin/sh", "-c", _START, str(_LOG_BLOCKS), str(self.pid_file), *command],
                 stdin=subprocess.DEVNULL,
                 stdout=requests,
                 stderr=messages,

@@ -18,6 +18,7 @@ STARTERS = {"run_process", "open_process", "subprocess.run", "subprocess.Popen",
 WITHOUT_DAEMON = ("hivemind/cli/", "hivemind/machine/", "hivemind/installation/", "hivemind/client/")
 PROTECTED = {
     "hivemind/observability/service_manager.py": "systemctl",
+    "runtime/addresses/keepalived.py": "keepalived holds the floating addresses",
     "runtime/engine/process/engine.py": "the shim, which sets the score of its task",
     "runtime/engine/process/exec.py": "`_as_task` sets the score",
     "runtime/engine/reserve.py": "systemctl",

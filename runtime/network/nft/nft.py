@@ -32,6 +32,10 @@ class Nft:
         if script is not None:
             await self._run(["nft", "-j", "-f", "-"], script)
 
+    async def run_script(self, script: str) -> None:
+        """Applies commands in the syntax of nft(8), in one transaction."""
+        await self._run(["nft", "-f", "-"], script)
+
     async def generation(self) -> int:
         """A number that changes with every change of the kernel's rules, including those of other programs."""
         return await trio.to_thread.run_sync(netlink.generation)

@@ -1,0 +1,40 @@
+"""The parts that hold the floating addresses on LANs."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from hivemind.node.core import NodeCore
+from hivemind.observability import service_manager
+from runtime.addresses.holder import AddressHolder, Proxy
+from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.supervision.containment import contained
+from runtime.supervision.supervisor import Part
+
+
+class AddressParts:
+    def __init__(self, core: NodeCore, proxy: Proxy, caught_up: Callable[[], Awaitable[None]]) -> None:
+        self._core = core
+
+        async def catch_up() -> None:
+            """Without a leader, the replica is the best there is."""
+            with trio.move_on_after(core.config.leader_wait_s):
+                await caught_up()
+
+        folder = folder_of_node(core.identity.cluster_id, f"addresses-{core.node_id}")
+        self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
+
+    def list_parts(self) -> list[Part]:
+        return [Part("addresses", self.holder.run)]
+
+    async def prepare_stop(self) -> None:
+        """Hand the addresses over if the machine shuts down. A mere restart of the daemon moves nothing."""
+        if not self.holder.takes_part:
+            return
+        with contained("floating addresses"):
+            if await service_manager.is_machine_stopping():
+                await self.holder.hand_over()
+            else:
+                self.holder.announce_restart(self._core.config.restart_grace_s)

@@ -1,0 +1,111 @@
+"""Lets the open TCP connections of an address end at its former holder.
+
+The successor passes each packet that belongs to none of its own connections on to the former holder. That node keeps
+the address on its loopback interface, is silent about it in ARP, and answers the clients directly. The kernel ends all
+of this after `LEASE_S`, so a daemon that dies leaves no second holder behind. Functions raise NftError or OSError.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+from pathlib import Path
+
+import trio
+
+from runtime.addresses import kernel
+from runtime.addresses.sites import Site
+from runtime.addresses.vrrp import name_address
+from runtime.network.netlink_dump import dump
+from runtime.network.netlink_messages import NESTED, attributes
+from runtime.network.nft.nft import Nft
+
+LEASE_S = 20
+_SILENCE_S = LEASE_S + 10
+"""The kernel removes an expired address up to some seconds late."""
+_AFTER_CONNTRACK = -190
+# linux/netfilter/nfnetlink_conntrack.h, linux/netfilter/nf_conntrack_tcp.h
+_NETLINK_NETFILTER, _GET_ENTRIES = 12, 1 << 8 | 1
+_ORIGINAL_TARGET = {4: (1, 1, 2), 6: (1, 1, 4)}
+_TCP_STATE = (4, 1, 1)
+_OPEN_ENTRY_STATES = (b"\x02", b"\x03")
+_OPEN_SOCKET_STATES = ("01", "03")
+
+
+async def forward(address: str, interface: str, former: str) -> None:
+    """Pass packets of unknown connections on to the node with the own address `former`, for `LEASE_S` from now."""
+    family, kind, hops = ("ip6", "ipv6_addr", "hoplimit") if ":" in address else ("ip", "ipv4_addr", "ttl")
+    # The kernel counts the hops of duplicates down, but does not stop at 0.
+    rule = (
+        f'iifname "{interface}" {family} daddr @leased {family} {hops} > 1 tcp flags & (syn | ack) != syn'
+        f' ct state new,invalid dup to {ipaddress.ip_address(former)} device "{interface}" drop'
+    )
+    content = f"""
+        set leased {{ type {kind}; flags timeout; elements = {{ {address} timeout {LEASE_S}s }}; }}
+        chain arriving {{ type filter hook prerouting priority {_AFTER_CONNTRACK}; {rule}; }}
+    """
+    await _replace_table(family, address, content)
+
+
+async def end_forwarding(address: str) -> None:
+    await _replace_table("ip6" if ":" in address else "ip", address, None)
+
+
+async def linger(address: str, site: Site) -> None:
+    """Go on answering at the address without announcing it, for `LEASE_S` from now."""
+    # IPv6 answers solicitations only for the addresses of the interface at which they arrive.
+    if ":" not in address:
+        content = f"""
+            set leased {{ type ipv4_addr; flags timeout; elements = {{ {address} timeout {_SILENCE_S}s }}; }}
+            chain arriving {{ type filter hook input priority 0; arp daddr ip @leased arp operation request drop; }}
+            chain leaving {{ type filter hook output priority 0; arp saddr ip @leased arp saddr ip set {site.source}; }}
+        """
+        await _replace_table("arp", address, content)
+    await trio.to_thread.run_sync(kernel.lease_on_loopback, address, LEASE_S)
+
+
+async def end_lingering(address: str) -> None:
+    await trio.to_thread.run_sync(kernel.remove_address, address, kernel.LOOPBACK)
+    if ":" not in address:
+        await _replace_table("arp", address, None)
+
+
+async def _replace_table(family: str, address: str, content: str | None) -> None:
+    table = f"table {family} hivemind_handover_{name_address(address)}"
+    await Nft().run_script(f"{table}\ndelete {table}\n" + ("" if content is None else f"{table} {{{content}}}\n"))
+
+
+def has_open(address: str) -> bool:
+    """Return whether this machine has a TCP connection at the address, or passes one to a container. Blocks."""
+    parsed = ipaddress.ip_address(address)
+    return _has_socket(parsed) or _has_entry(parsed)
+
+
+def _has_socket(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    """Layout: linux/Documentation/networking/proc_net_tcp.rst."""
+    forms = [address.packed, *([bytes(10) + b"\xff\xff" + address.packed] if address.version == 4 else [])]
+    wanted = {"".join(f"{word:08X}" for (word,) in struct.iter_unpack("=I", form)) for form in forms}
+    for path in Path("/proc/thread-self/net").glob("tcp*"):
+        with path.open() as lines:
+            for _, local, _, state, *_ in map(str.split, lines):
+                if state in _OPEN_SOCKET_STATES and local.partition(":")[0] in wanted:
+                    return True
+    return False
+
+
+def _has_entry(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    header = struct.pack("!BBH", socket.AF_INET6 if address.version == 6 else socket.AF_INET, 0, 0)
+    entries = (body[len(header) :] for body in dump(_NETLINK_NETFILTER, _GET_ENTRIES, header) if address.packed in body)
+    return any(
+        _descend(entry, _ORIGINAL_TARGET[address.version]) == address.packed
+        and _descend(entry, _TCP_STATE) in _OPEN_ENTRY_STATES
+        for entry in entries
+    )
+
+
+def _descend(data: bytes, path: tuple[int, ...]) -> bytes:
+    """Return the value of a nested attribute; empty if it is missing."""
+    for wanted in path:
+        data = next((value for kind, value in attributes(data) if kind & ~NESTED == wanted), b"")
+    return data

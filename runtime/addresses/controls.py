@@ -1,0 +1,76 @@
+"""The files in memory that set keepalived's priorities, and tell the next daemon what runs. Methods raise OSError."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+import structlog
+from msgspec import Struct, field
+
+from runtime.addresses import vrrp
+from runtime.data_mounts.memory_folder import MemoryFolder
+from runtime.proxy.haproxy import write_private
+
+log = structlog.get_logger()
+
+_RECORD_FILE = "record.json"
+
+
+class Record(Struct, frozen=True):
+    """`instances` are those of keepalived, by address. `told` has the other nodes' sources, by node id and address."""
+
+    instances: dict[str, vrrp.Instance] = field(default_factory=dict)
+    told: dict[str, dict[str, str]] = field(default_factory=dict)
+
+
+class Controls:
+    """Writes a file only if its content changes. All files but the record are described in `vrrp`."""
+
+    def __init__(self, folder: MemoryFolder) -> None:
+        self._folder = folder
+        self.path = folder.path
+        self._written: dict[str, str] = {}
+
+    @property
+    def is_open(self) -> bool:
+        return (self.path / vrrp.CHECK_FILE).exists()
+
+    def open(self) -> None:
+        if not self.is_open:
+            self._folder.open()
+            self._written = {}
+        self._write(vrrp.CHECK_FILE, vrrp.CHECK)
+
+    def remove(self) -> None:
+        self._folder.remove()
+
+    def renew_lease(self, lifetime_s: float) -> None:
+        """Make the daemon count as running for `lifetime_s` from now."""
+        self._write(vrrp.LEASE_FILE, f"{time.clock_gettime(time.CLOCK_BOOTTIME) + lifetime_s:.0f}\n")
+
+    def expect_proxy(self, pid_file: Path | None) -> None:
+        self._write(vrrp.PROXY_FILE, "" if pid_file is None else f"{pid_file}\n")
+
+    def set_weights(self, weights: Mapping[str, int]) -> None:
+        for address, weight in weights.items():
+            self._write(vrrp.name_weight_file(address), f"{weight:d}\n")
+
+    def save(self, record: Record) -> None:
+        self._write(_RECORD_FILE, msgspec.json.encode(record).decode())
+
+    def load(self) -> Record:
+        try:
+            return msgspec.json.decode((self.path / _RECORD_FILE).read_bytes(), type=Record)
+        except FileNotFoundError:
+            return Record()
+        except msgspec.DecodeError as error:
+            log.warning("addresses_unknown", reason=str(error))
+            return Record()
+
+    def _write(self, name: str, content: str) -> None:
+        if self._written.get(name) != content:
+            write_private(self.path / name, content)
+            self._written[name] = content

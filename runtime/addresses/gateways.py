@@ -1,0 +1,83 @@
+"""Finds out by pings whether this node still reaches the routers through which clients come."""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from collections.abc import Callable, Set
+
+import structlog
+import trio
+
+from runtime.addresses import kernel
+
+log = structlog.get_logger()
+
+Path = tuple[str, bool]
+"""An interface, and whether the router is that of IPv6."""
+_INTERVAL_S = 1.0
+"""Below keepalived's wait for a takeover. So a router that fails for all nodes moves no address."""
+_MISSES = 3
+_ECHO = struct.Struct("!BBHI")
+_REQUEST_AND_REPLY = {False: (8, 0), True: (128, 129)}
+
+
+class GatewayWatch:
+    """A router counts only once it has answered, so LANs without one, and routers that ignore pings, are no trouble.
+
+    Args:
+        on_change: called when a path is lost or back.
+    """
+
+    def __init__(self, list_paths: Callable[[], Set[Path]], on_change: Callable[[], None]) -> None:
+        self._list_paths = list_paths
+        self._on_change = on_change
+        self._misses: dict[Path, int] = {}
+
+    def is_lost(self, path: Path) -> bool:
+        return self._misses.get(path, 0) >= _MISSES
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            paths = self._list_paths()
+            self._misses = {path: count for path, count in self._misses.items() if path in paths}
+            async with trio.open_nursery() as nursery:
+                for path in paths:
+                    nursery.start_soon(self._check, path)
+                await trio.sleep(_INTERVAL_S)
+
+    async def _check(self, path: Path) -> None:
+        was_lost, has_answered = self.is_lost(path), False
+        try:
+            with trio.move_on_after(_INTERVAL_S):
+                has_answered = await _ping(*path)
+        except OSError as error:
+            log.debug("gateway_not_reached", interface=path[0], reason=str(error))
+        if has_answered:
+            self._misses[path] = 0
+        elif path in self._misses:
+            self._misses[path] += 1
+        if self.is_lost(path) != was_lost:
+            log.warning("gateway_back" if was_lost else "gateway_lost", interface=path[0])
+            self._on_change()
+
+
+async def _ping(interface: str, ipv6: bool) -> bool:
+    """Return True when the router answers, and False at once if there is none. Raises OSError."""
+    gateway = await trio.to_thread.run_sync(lambda: kernel.find_gateway(interface, ipv6=ipv6))
+    if gateway is None:
+        return False
+    (request, reply), token = _REQUEST_AND_REPLY[ipv6], int.from_bytes(os.urandom(4))
+    # For ICMPv6 the kernel replaces the checksum.
+    checksum = -((request << 8) + token) % 0xFFFF
+    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
+    with trio.socket.socket(family, socket.SOCK_RAW, protocol) as wire:
+        wire.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
+        await wire.sendto(_ECHO.pack(request, 0, checksum, token), (gateway, 0))
+        while True:
+            packet = await wire.recv(128)
+            echo = packet if ipv6 else packet[(packet[0] & 0xF) * 4 :]
+            if len(echo) >= _ECHO.size and _ECHO.unpack_from(echo)[::3] == (reply, token):
+                return True

@@ -1,0 +1,135 @@
+"""Moves an address from a holder that still runs to a successor, so that no connection fails.
+
+1. The holder asks the willing candidates in turn. The first fit one raises its priority, and forwards the packets of
+   connections that it does not know to the holder (`connections`).
+2. The holder keeps the address on its loopback interface, and resigns. The successor announces the address.
+3. While the former holder has connections, it renews both leases.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+
+import structlog
+import trio
+
+from runtime.addresses import connections, kernel
+from runtime.addresses.services import ADDRESS_FORWARD, ADDRESS_STATUS, ForwardRequest
+from runtime.addresses.sites import Site, find_holding
+from runtime.addresses.vrrp import Weight
+from runtime.container_access import GatewayError
+from runtime.network.nft.errors import NftError
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+TAKEOVER_S = 5.0
+"""How long the successor has its raised priority, and is waited for."""
+LONGEST_S = 600.0
+"""How long open connections stay at the former holder."""
+_RENEW_S = connections.LEASE_S / 4
+_POLL_S = 0.02
+_LOOK_S = 0.5
+
+
+class Handover:
+    """One handover, at the holder.
+
+    Args:
+        on_change: called when `weight` has changed, and at the end.
+
+    Attributes:
+        weight: what the handover adds to this node's priority; None when that is as for any unwilling node.
+        has_succeeded: whether the successor has got the address.
+        moved: set when a successor has the address, or none was found.
+        ended: set when this node has no more connections at the address.
+    """
+
+    def __init__(self, nodes: Nodes, address: str, site: Site, on_change: Callable[[], None]) -> None:
+        self._nodes = nodes
+        self._address = address
+        self._site = site
+        self._on_change = on_change
+        self.weight: int | None = 0
+        self._successor = ""
+        self.has_succeeded = False
+        self.moved = trio.Event()
+        self.ended = trio.Event()
+        self.scope = trio.CancelScope()
+        """Cancel it to give up the open connections."""
+
+    async def run(self, successors: Sequence[str], on_moved: Callable[[], None]) -> None:
+        """Hand the address to the first of `successors` that takes it. Without one, only the priority decides."""
+        try:
+            with self.scope:
+                if await self._find_successor(successors):
+                    await self._move(on_moved)
+        except (GatewayError, NftError, OSError, trio.TooSlowError) as error:
+            log.warning("address_handover_failed", address=self._address, reason=str(error) or "it took too long")
+        finally:
+            self.moved.set()
+            self.ended.set()
+            self._set_weight(None)
+
+    async def _find_successor(self, successors: Sequence[str]) -> bool:
+        for node_id in successors:
+            try:
+                await self._nodes.call(node_id, ADDRESS_FORWARD, self._make_request(take=True))
+            except GatewayError as error:
+                log.info("address_not_taken", address=self._address, node=node_id, reason=str(error))
+            else:
+                self._successor = node_id
+                return True
+        return False
+
+    def _make_request(self, *, take: bool) -> ForwardRequest:
+        return ForwardRequest(self._address, self._site.source, take)
+
+    async def _move(self, on_moved: Callable[[], None]) -> None:
+        try:
+            await connections.linger(self._address, self._site)
+            with trio.fail_after(TAKEOVER_S):
+                await self._resign()
+            log.info("address_handed_over", address=self._address, to=self._successor)
+            self.has_succeeded = True
+            self.moved.set()
+            on_moved()
+            with trio.move_on_after(LONGEST_S):
+                await self._keep_connections()
+        finally:
+            with trio.move_on_after(TAKEOVER_S, shield=True):
+                await connections.end_lingering(self._address)
+
+    async def _resign(self) -> None:
+        self._set_weight(Weight.RESIGNED)
+        while await self._is_held():  # noqa: ASYNC110 - another process removes it
+            await trio.sleep(_POLL_S)
+        # From here on, this node takes the address back if the successor does not come.
+        self._set_weight(None)
+        while not await self._has_arrived(self._successor):  # noqa: ASYNC110 - another machine adds it
+            await trio.sleep(_POLL_S)
+
+    async def _keep_connections(self) -> None:
+        """Return when the last connection has ended, or this node holds the address again."""
+        renew_at_s = -math.inf
+        while True:
+            # Also before the first look, since clients may not have heard of the successor yet.
+            await trio.sleep(_LOOK_S)
+            if await self._is_held() or not await trio.to_thread.run_sync(connections.has_open, self._address):
+                return
+            if trio.current_time() >= renew_at_s:
+                await self._nodes.call(self._successor, ADDRESS_FORWARD, self._make_request(take=False))
+                await connections.linger(self._address, self._site)
+                renew_at_s = trio.current_time() + _RENEW_S
+
+    async def _is_held(self) -> bool:
+        return find_holding(self._address, await trio.to_thread.run_sync(kernel.read_addresses)) is not None
+
+    async def _has_arrived(self, node_id: str) -> bool:
+        status = (await self._nodes.call(node_id, ADDRESS_STATUS, None)).get(self._address)
+        return status is not None and status.held
+
+    def _set_weight(self, weight: int | None) -> None:
+        self.weight = weight
+        self._on_change()

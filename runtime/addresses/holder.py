@@ -1,0 +1,487 @@
+"""Keeps keepalived in step with the floating addresses on LANs, from the first address to the last.
+
+The state only names the candidates. They choose the holder by VRRP, which needs neither a quorum nor a daemon. Before a
+node takes part, it meets the other candidates, so that it hears the holder and does not claim the address.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Protocol
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.model.address import FloatingAddress
+from consensus.model.node import Node, NodeStatus
+from consensus.queries.addresses import is_willing, list_candidates
+from consensus.queries.domains import has_domains
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from runtime.addresses import connections, kernel, probe
+from runtime.addresses.controls import Controls, Record
+from runtime.addresses.gateways import GatewayWatch
+from runtime.addresses.handover import TAKEOVER_S, Handover
+from runtime.addresses.keepalived import Keepalived, KeepalivedError, find_program
+from runtime.addresses.kernel import OwnAddress
+from runtime.addresses.listeners import AddressChanges
+from runtime.addresses.services import (
+    ADDRESS_FORWARD,
+    ADDRESS_MEET,
+    ADDRESS_PROBE,
+    ADDRESS_STATUS,
+    AddressStatus,
+    ForwardRequest,
+    ProbeRequest,
+    ProbeResult,
+    Sources,
+)
+from runtime.addresses.sites import Site, find_holding, find_site, list_peers
+from runtime.addresses.vrrp import Instance, Weight, render_config
+from runtime.backoff import Backoff
+from runtime.container_access import EngineRefusal, GatewayError
+from runtime.data_mounts.memory_folder import MemoryFolder
+from runtime.network.nft.errors import NftError
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+LOOK_S = 1.0
+DAEMON_LEASE_S = 20.0
+"""How long a node keeps its addresses after its daemon has crashed or frozen. Until then the kernel and HAProxy serve
+with what they know; later they would miss the replicas that have moved."""
+_PROXY_START_S = 15.0
+"""How long HAProxy may take to start for the first domain. Without it, the fastest node would take all addresses."""
+_MEET_AGAIN_S = 3.0
+_LAST_REQUESTS_S = 5.0
+
+
+class Proxy(Protocol):
+    """This node's HAProxy."""
+
+    @property
+    def pid_file(self) -> Path: ...
+
+    def is_alive(self) -> bool: ...
+
+    def end_keep_alives(self) -> None:
+        """Close each connection of a client after its next response."""
+
+
+class AddressHolder:
+    """This node's part in holding the floating addresses.
+
+    Args:
+        caught_up: returns when the replica is up to date, or when it is no use to wait for that.
+    """
+
+    def __init__(
+        self,
+        nodes: Nodes,
+        fsm: StateMachine,
+        folder: MemoryFolder,
+        proxy: Proxy,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._nodes = nodes
+        self._node_id = nodes.node_id
+        self._fsm = fsm
+        self._changes = AddressChanges(fsm)
+        self._proxy = proxy
+        self._caught_up = caught_up
+        self._controls = Controls(folder)
+        self._keepalived = Keepalived(folder.path)
+        self._gateways = GatewayWatch(self._list_paths, self._write_weights)
+        self._updating = trio.Lock()
+        self._woken, self._sources_changed = trio.Event(), trio.Event()
+        self._nursery: trio.Nursery | None = None
+        """Is there while the replica is up to date and this node has addresses to look after."""
+        self._own: list[OwnAddress] = []
+        self._instances: dict[str, Instance] = {}
+        self._told: dict[str, dict[str, str]] = {}
+        self._introduced: dict[str, str] = {}
+        """The sources that this node has tried to name to all other candidates."""
+        self._handovers: dict[str, Handover] = {}
+        self._succeeding_until_s: dict[str, float] = {}
+        self._forwarding_until_s: dict[str, float] = {}
+        self._expects_proxy_at_s = -math.inf
+        self._lease_s = DAEMON_LEASE_S
+        self._is_stopping = self._is_removed = False
+        self._problem = ""
+        self._backoff, self._retry_at_s = Backoff(first_s=1.0, last_s=10.0), -math.inf
+        nodes.serve(ADDRESS_STATUS, self._report)
+        nodes.serve(ADDRESS_PROBE, _probe)
+        nodes.serve(ADDRESS_MEET, self._meet)
+        nodes.serve(ADDRESS_FORWARD, self._forward)
+
+    async def run(self) -> None:
+        """Run until cancelled, which leaves keepalived running."""
+        while not self._is_removed:
+            if not self._has_work():
+                await self._wait_for_change()
+                continue
+            try:
+                await self._hold()
+            finally:
+                self._nursery, self._handovers = None, {}
+
+    def _has_work(self) -> bool:
+        return not self._is_removed and bool(self._list_rows() or self._controls.is_open)
+
+    async def _wait_for_change(self) -> None:
+        """Return when the addresses change or, if there are any on LANs, the nodes."""
+        before = self._fsm.state
+        if not _list_lan_rows(before):
+            await self._changes.watch().wait()
+        while self._fsm.state.addresses is before.addresses and self._fsm.state.nodes is before.nodes:
+            await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _hold(self) -> None:
+        """Return when this node is a candidate for no address any more, and has none."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._renew_lease)
+            # An old state may have an address that was deleted and given to another machine since.
+            await self._caught_up()
+            record = self._controls.load()
+            self._instances, self._told = record.instances, {**record.told, **self._told}
+            self._introduced = {address: each.source for address, each in record.instances.items()}
+            self._nursery = nursery
+            await self._update()
+            for work in (self._introduce, self._gateways.run, self._watch_state):
+                nursery.start_soon(work)
+            while self._has_work():
+                with trio.move_on_after(LOOK_S):
+                    await self._woken.wait()
+                self._woken = trio.Event()
+                await self._update()
+            nursery.cancel_scope.cancel()
+
+    def _wake(self) -> None:
+        self._woken.set()
+
+    async def _watch_state(self) -> None:
+        while True:
+            await self._wait_for_change()
+            self._wake()
+
+    async def _renew_lease(self) -> None:
+        while True:
+            if self._controls.is_open:
+                self._controls.renew_lease(self._lease_s)
+            await trio.sleep(LOOK_S)
+
+    def _list_rows(self) -> list[FloatingAddress]:
+        """Return the addresses on LANs for which this node is a candidate."""
+        state = self._fsm.state
+        node = state.nodes.get(self._node_id)
+        if node is None or not state.addresses:
+            return []
+        labels = node.all_labels.items()
+        return [row for row in _list_lan_rows(state) if not row.suspended and row.node_selector.items() <= labels]
+
+    def _list_others(self, row: FloatingAddress) -> list[Node]:
+        return [node for node in list_candidates(self._fsm.state, row) if node.id != self._node_id]
+
+    def _find_sites(self, own: Sequence[OwnAddress]) -> dict[str, Site]:
+        state = self._fsm.state
+        floating = {*state.addresses, *self._instances}
+        found = {
+            row.address: find_site(row, own, state.nodes[self._node_id].facts.address, floating)
+            for row in self._list_rows()
+        }
+        return {address: site for address, site in found.items() if site is not None}
+
+    def _list_sources(self, own: Sequence[OwnAddress]) -> dict[str, str]:
+        return {address: site.source for address, site in self._find_sites(own).items()}
+
+    def _list_paths(self) -> set[tuple[str, bool]]:
+        return {(each.interface, ":" in each.address) for each in self._instances.values()}
+
+    async def _introduce(self) -> None:
+        """Name this node's sources to each other candidate, and again when they change."""
+        known: dict[str, dict[str, str]] = {}
+
+        async def meet(node_id: str, sources: dict[str, str]) -> None:
+            try:
+                self._note(await self._nodes.call(node_id, ADDRESS_MEET, Sources(self._node_id, sources)))
+            except GatewayError as error:
+                log.debug("candidate_not_met", node=node_id, reason=str(error))
+            else:
+                known[node_id] = sources
+
+        while True:
+            self._sources_changed, sources = trio.Event(), self._list_sources(self._own)
+            others = {node.id for row in self._list_rows() for node in self._list_others(row)}
+            known = {node_id: named for node_id, named in known.items() if node_id in others and named == sources}
+            async with trio.open_nursery() as nursery:
+                for node_id in others - known.keys():
+                    nursery.start_soon(meet, node_id, sources)
+            if self._introduced != sources:
+                self._introduced = sources
+                self._wake()
+            with trio.move_on_after(_MEET_AGAIN_S):
+                await self._sources_changed.wait()
+
+    def _note(self, sources: Sources) -> None:
+        """A source that is no longer named stays, since the node's link may be down only for a moment."""
+        known = self._told.get(sources.node_id, {})
+        kept = {address: source for address, source in known.items() if address in self._fsm.state.addresses}
+        self._told[sources.node_id] = kept | sources.by_address
+
+    async def _meet(self, sources: Sources) -> Sources:
+        self._note(sources)
+        await self._update()
+        return Sources(self._node_id, self._list_sources(await trio.to_thread.run_sync(kernel.read_addresses)))
+
+    async def _update(self) -> None:
+        """Bring keepalived in step, and keep what prevents that as the problem of all addresses."""
+        async with self._updating:
+            if self._nursery is None or self._is_removed:
+                return
+            self._own = await trio.to_thread.run_sync(kernel.read_addresses)
+            if trio.current_time() < self._retry_at_s:
+                return
+            try:
+                await self._apply(self._nursery)
+            except (KeepalivedError, NftError, OSError) as error:
+                if str(error) != self._problem:
+                    log.warning("addresses_not_held", reason=str(error))
+                self._problem, self._retry_at_s = str(error), trio.current_time() + self._backoff.next_s()
+            else:
+                self._problem = ""
+                self._backoff.reset()
+
+    async def _apply(self, nursery: trio.Nursery) -> None:
+        if not self._keepalived.is_running():
+            await self._remove_orphans()
+        self._start_handovers(nursery)
+        instances = self._plan()
+        if not instances:
+            await self._end()
+            return
+        find_program()
+        self._controls.open()
+        self._controls.renew_lease(self._lease_s)
+        self._controls.expect_proxy(self._proxy.pid_file if self._expects_proxy() else None)
+        self._controls.set_weights({address: self._weigh(each) for address, each in instances.items()})
+        # Recorded first, so that the next daemon knows each address that keepalived may have added.
+        self._told = {node_id: told for node_id, told in self._told.items() if node_id in self._fsm.state.nodes}
+        self._controls.save(Record(self._instances | instances, self._told))
+        await self._keepalived.use(render_config(list(instances.values()), self._controls.path))
+        self._instances = instances
+        self._keepalived.limit_messages()
+        await self._end_forwarding(trio.current_time())
+
+    def _plan(self) -> dict[str, Instance]:
+        state, instances = self._fsm.state, {}
+        for address, site in self._find_sites(self._own).items():
+            row, holding = state.addresses[address], find_holding(address, self._own)
+            if holding is not None and not holding.is_single:
+                continue
+            if self._introduced.get(address) != site.source:
+                self._sources_changed.set()
+                continue
+            instances[address] = Instance(
+                address=address,
+                router_id=row.router_id,
+                interface=site.interface,
+                source=site.source,
+                peers=list_peers(address, site, self._list_others(row), self._told, self._own),
+            )
+        # A node that has lost its label stays until it has handed the address over.
+        moving = (address for address, handover in self._handovers.items() if not handover.moved.is_set())
+        return {address: self._instances[address] for address in moving if address in self._instances} | instances
+
+    async def _remove_orphans(self) -> None:
+        """Remove the addresses that a killed keepalived has left, for which another node answers by now."""
+        await self._keepalived.stop()
+        ours = {*self._instances, *(row.address for row in _list_lan_rows(self._fsm.state) if not row.suspended)}
+        for each in self._own:
+            if each.ip in ours and each.is_single and each.interface != kernel.LOOPBACK:
+                log.warning("orphaned_address_removed", address=each.ip, interface=each.interface)
+                await trio.to_thread.run_sync(kernel.remove_address, each.ip, each.interface)
+                self._own = [other for other in self._own if other != each]
+
+    async def _end(self) -> None:
+        """Stop keepalived. Its files stay while a handover has connections, which keeps this part running."""
+        if self._controls.is_open:
+            await self._remove_after_stop()
+            await self._end_forwarding(math.inf)
+            if all(handover.ended.is_set() for handover in self._handovers.values()):
+                self._controls.remove()
+
+    async def _remove_after_stop(self) -> None:
+        await self._keepalived.stop()
+        self._own = await trio.to_thread.run_sync(kernel.read_addresses)
+        await self._remove_orphans()
+        self._instances = {}
+
+    def _expects_proxy(self) -> bool:
+        if not has_domains(self._fsm.state):
+            self._expects_proxy_at_s = trio.current_time() + _PROXY_START_S
+        elif self._proxy.is_alive():
+            self._expects_proxy_at_s = -math.inf
+        return trio.current_time() >= self._expects_proxy_at_s
+
+    def _is_willing(self, address: str) -> bool:
+        is_candidate = any(row.address == address for row in self._list_rows())
+        return is_candidate and not self._is_stopping and is_willing(self._fsm.state.nodes[self._node_id])
+
+    def _weigh(self, instance: Instance) -> int:
+        handover = self._handovers.get(instance.address)
+        if handover is not None and handover.weight is not None:
+            return handover.weight
+        weight = Weight.NO_GATEWAY if self._gateways.is_lost((instance.interface, ":" in instance.address)) else 0
+        if not self._is_willing(instance.address):
+            return weight + Weight.UNWILLING
+        is_successor = trio.current_time() < self._succeeding_until_s.get(instance.address, -math.inf)
+        return weight + (Weight.SUCCESSOR if is_successor else 0)
+
+    def _write_weights(self) -> None:
+        if self._controls.is_open:
+            self._controls.set_weights({address: self._weigh(each) for address, each in self._instances.items()})
+
+    def _follow_handover(self) -> None:
+        self._write_weights()
+        self._wake()
+
+    def _start_handovers(self, nursery: trio.Nursery) -> None:
+        """Each unwilling holder tries once. If it finds no successor, the next fit node outranks it."""
+        for address, handover in list(self._handovers.items()):
+            if address not in self._fsm.state.addresses:
+                handover.scope.cancel()
+            may_repeat = handover.has_succeeded or address not in self._instances or self._is_willing(address)
+            if handover.ended.is_set() and may_repeat:
+                del self._handovers[address]
+        for address, instance in self._instances.items():
+            row = self._fsm.state.addresses.get(address)
+            if row is None or address in self._handovers or self._is_willing(address):
+                continue
+            if find_holding(address, self._own) is not None:
+                others = self._list_others(row)
+                successors = [each.id for each in others if is_willing(each) and each.status is NodeStatus.READY]
+                site = Site(instance.interface, instance.source)
+                self._handovers[address] = handover = Handover(self._nodes, address, site, self._follow_handover)
+                nursery.start_soon(handover.run, successors, self._proxy.end_keep_alives)
+
+    async def _forward(self, request: ForwardRequest) -> None:
+        address, instance = request.address, self._instances.get(request.address)
+        if instance is None:
+            raise EngineRefusal(f"node {self._node_id} is no candidate for {address}")
+        try:
+            if request.take and (problem := next(self._list_problems(address, self._own), "")):
+                raise EngineRefusal(problem)
+            async with self._updating:
+                await connections.forward(address, instance.interface, request.source)
+                self._forwarding_until_s[address] = trio.current_time() + connections.LEASE_S
+            if request.take:
+                self._succeeding_until_s[address] = trio.current_time() + TAKEOVER_S
+                self._write_weights()
+        except (NftError, OSError) as error:
+            raise EngineRefusal(str(error)) from error
+
+    async def _end_forwarding(self, until_s: float) -> None:
+        """Delete the rules whose lease has ended by `until_s`."""
+        for address in [address for address, end_s in self._forwarding_until_s.items() if end_s <= until_s]:
+            del self._forwarding_until_s[address]
+            self._succeeding_until_s.pop(address, None)
+            await connections.end_forwarding(address)
+
+    async def _report(self, _: None) -> dict[str, AddressStatus]:
+        if not (self._instances or _list_lan_rows(self._fsm.state)):
+            return {}
+        own = await trio.to_thread.run_sync(kernel.read_addresses)
+        sites, report = self._find_sites(own), {}
+        candidacies = {row.address for row in self._list_rows()}
+        for address in {*self._instances, *(row.address for row in _list_lan_rows(self._fsm.state))}:
+            holding = find_holding(address, own)
+            if holding is not None or address in candidacies:
+                place = holding or sites.get(address)
+                report[address] = AddressStatus(
+                    held=holding is not None,
+                    interface="" if place is None else place.interface,
+                    problem=next(self._list_problems(address, own), ""),
+                )
+        return report
+
+    def _list_problems(self, address: str, own: Sequence[OwnAddress]) -> Iterator[str]:
+        """Yield why this node cannot hold the address or does so only as the last resort, the worst reason first."""
+        row = next((row for row in self._list_rows() if row.address == address), None)
+        if row is None:
+            yield "the node is no candidate"
+            return
+        site, holding = self._find_sites(own).get(address), find_holding(address, own)
+        if holding is not None and not holding.is_single:
+            yield f"the machine has {holding.address} as an address of its own on {holding.interface}"
+        if site is None:
+            on_named = f"the machine has no IPv{6 if row.is_ipv6 else 4} address on {row.interface}"
+            yield on_named if row.interface else "the machine has no interface with a subnet that contains the address"
+            return
+        if self._problem:
+            yield self._problem
+        if not kernel.has_carrier(site.interface):
+            yield f"the link of {site.interface} is down"
+        if address not in self._instances or not self._keepalived.is_running():
+            yield "keepalived is starting"
+        if has_domains(self._fsm.state) and not self._proxy.is_alive():
+            yield "HAProxy does not run"
+        if self._gateways.is_lost((site.interface, row.is_ipv6)):
+            yield f"the router on {site.interface} no longer answers"
+        if not self._is_willing(address):
+            yield "the node is drained, in maintenance or shutting down"
+
+    def list_held(self) -> list[tuple[str, bool]]:
+        """Return each address that this node is a candidate for, and whether it had the address at the last look."""
+        return [(row.address, find_holding(row.address, self._own) is not None) for row in self._list_rows()]
+
+    @property
+    def takes_part(self) -> bool:
+        return bool(self._instances or self._handovers)
+
+    def announce_restart(self, grace_s: float) -> None:
+        """Keep the addresses for `grace_s` after this daemon has ended."""
+        self._lease_s = max(grace_s, DAEMON_LEASE_S)
+        if self._controls.is_open:
+            self._controls.renew_lease(self._lease_s)
+
+    async def hand_over(self) -> None:
+        """Give all addresses away, and let open requests end. For a machine that shuts down or leaves the cluster."""
+        self._is_stopping = True
+        await self._update()
+        handovers = list(self._handovers.values())
+        with trio.move_on_after(2 * TAKEOVER_S):
+            for handover in handovers:
+                await handover.moved.wait()
+        with trio.move_on_after(_LAST_REQUESTS_S):
+            for handover in handovers:
+                await handover.ended.wait()
+
+    async def remove(self) -> None:
+        """End keepalived for good and remove its addresses and files, when this node has left the cluster."""
+        await self.hand_over()
+        async with self._updating:
+            self._is_removed = True
+            self._instances = self._controls.load().instances
+            for handover in self._handovers.values():
+                handover.scope.cancel()
+                await handover.ended.wait()
+            try:
+                await self._end()
+            except (NftError, OSError) as error:
+                log.warning("addresses_not_removed", reason=str(error))
+
+
+def _list_lan_rows(state: State) -> list[FloatingAddress]:
+    return [row for _, row in sorted(state.addresses.items()) if row.provider is None]
+
+
+async def _probe(request: ProbeRequest) -> ProbeResult:
+    result = await probe.probe(request)
+    try:
+        find_program()
+    except KeepalivedError as error:
+        return replace(result, problem=str(error))
+    return result

@@ -1,0 +1,135 @@
+"""The process of keepalived, which outlives the daemon: a parent, and a child that speaks VRRP.
+
+It has its own configuration and pid files, so a keepalived of the machine's owner is not affected. The parent starts a
+child that has ended again, and the child gives its addresses up when the parent ends.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from runtime.proxy.haproxy import write_private
+
+_PATH = "/usr/local/sbin:/usr/sbin:/sbin"
+_START = 'pid=$1; shift; "$@" & echo $! >"$pid"'
+_TIMEOUT_S = 10.0
+_POLL_S = 0.02
+_MAX_MESSAGES_BYTES = 1 << 20
+
+
+class KeepalivedError(Exception):
+    """keepalived is missing, does not start, or refuses a configuration."""
+
+
+def find_program() -> str:
+    """Return the path of keepalived. Raises KeepalivedError, also if this user cannot run it."""
+    path = shutil.which("keepalived", path=f"{os.environ.get('PATH', '')}:{_PATH}")
+    if path is None:
+        raise KeepalivedError("keepalived is not installed: apt-get install keepalived, or the package of your system")
+    if os.geteuid() != 0:
+        raise KeepalivedError("only a daemon that runs as root can hold addresses")
+    return path
+
+
+class Keepalived:
+    """Starts, reloads and stops the keepalived whose files are in `folder`."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._config = folder / "keepalived.conf"
+        self._messages = folder / "keepalived.log"
+        self._started_pid, self._parent_pid, self._child_pid = (
+            folder / f"{name}.pid" for name in ("started", "parent", "vrrp")
+        )
+
+    def is_running(self) -> bool:
+        return self._find(self._started_pid) is not None
+
+    def _find(self, pid_file: Path) -> int | None:
+        """Return the process in the file, unless it has ended or its id belongs to another program by now."""
+        try:
+            pid = int(pid_file.read_text())
+            arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        except (OSError, ValueError):
+            return None
+        return pid if os.fsencode(self._config) in arguments else None
+
+    async def use(self, config: str) -> None:
+        """Start keepalived with `config`, or reload it if it has another one. A reload moves no address.
+
+        Raises KeepalivedError, OSError. A running keepalived then goes on as before.
+        """
+        if self.is_running() and self._config.read_text() == config:
+            return
+        program, new = find_program(), self._config.with_suffix(".new")
+        write_private(new, config)
+        checked = await trio.run_process(
+            [program, "--config-test", "--no-syslog", "--use-file", str(new)],
+            stdin=subprocess.DEVNULL,
+            capture_stdout=True,
+            stderr=subprocess.STDOUT,
+            env={"PATH": _PATH},
+            check=False,
+        )
+        if checked.returncode:
+            raise KeepalivedError(f"keepalived refuses its configuration: {_quote_last(checked.stdout)}")
+        new.replace(self._config)
+        if (pid := self._find(self._started_pid)) is not None:
+            os.kill(pid, signal.SIGHUP)
+        else:
+            await self._start(program)
+
+    async def _start(self, program: str) -> None:
+        await self.stop()
+        command = [program, "--vrrp", "--dont-fork", "--log-console", "--no-syslog", "--use-file", str(self._config)]
+        command += ["--pid", str(self._parent_pid), "--vrrp_pid", str(self._child_pid)]
+        with self._messages.open("ab") as messages:
+            # The shell ends at once, so that keepalived is nobody's child. With the daemon's environment, keepalived
+            # would report to systemd in the daemon's name.
+            await trio.run_process(
+                ["/bin/sh", "-c", _START, "sh", str(self._started_pid), *command],
+                stdin=subprocess.DEVNULL,
+                stdout=messages,
+                stderr=messages,
+                env={"PATH": f"{_PATH}:/usr/bin:/bin"},
+                cwd="/",
+                start_new_session=True,
+            )
+        # Until the child is there, the signal for a reload would end the parent.
+        with trio.move_on_after(_TIMEOUT_S):
+            while self._find(self._child_pid) is None:  # noqa: ASYNC110 - another process starts
+                await trio.sleep(_POLL_S)
+            return
+        await self.stop()
+        raise KeepalivedError(f"keepalived does not start: {_quote_last(self._messages.read_bytes())}")
+
+    async def stop(self) -> None:
+        """End keepalived, which gives up its addresses and tells the other candidates."""
+        pid_files = (self._started_pid, self._child_pid)
+        for ending in (signal.SIGTERM, signal.SIGKILL):
+            for pid in filter(None, map(self._find, pid_files)):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, ending)
+            with trio.move_on_after(_TIMEOUT_S):
+                while any(map(self._find, pid_files)):  # noqa: ASYNC110 - another process ends
+                    await trio.sleep(_POLL_S)
+        # keepalived does not start if any process has the id in its pid file.
+        for path in (*pid_files, self._parent_pid):
+            path.unlink(missing_ok=True)
+
+    def limit_messages(self) -> None:
+        """Empty the file with keepalived's messages if it is long."""
+        with suppress(FileNotFoundError):
+            if self._messages.stat().st_size > _MAX_MESSAGES_BYTES:
+                os.truncate(self._messages, 0)
+
+
+def _quote_last(messages: bytes) -> str:
+    return "; ".join(line.strip() for line in messages.decode(errors="replace").strip().splitlines()[-3:])

@@ -1,0 +1,105 @@
+"""Reads and changes the kernel's addresses (rtnetlink(7)). All functions block briefly, and raise OSError."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import ipaddress
+import os
+import socket
+import struct
+
+from msgspec import Struct
+
+from runtime.network import rtnetlink
+from runtime.network.netlink_dump import dump
+from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, attributes, error_code, message, messages
+
+LOOPBACK = "lo"
+# linux/rtnetlink.h, linux/netlink.h
+_NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS, _GET_ROUTE = 20, 21, 22, 26
+_CREATE_OR_REPLACE = 0x500
+_RTA_LINK, _RTA_GATEWAY, _RTA_PRIORITY = 4, 5, 6
+_MAIN_TABLE, _HOST_SCOPE = 254, 254
+# linux/if_addr.h
+_IFA_ADDRESS, _IFA_LOCAL, _IFA_LIFETIMES = 1, 2, 6
+_WITHOUT_DUPLICATE_CHECK, _TENTATIVE = 0x02, 0x40
+# linux/sockios.h, linux/if.h
+_GET_FLAGS, _RUNNING = 0x8913, 0x40
+
+
+class OwnAddress(Struct, frozen=True):
+    interface: str
+    address: ipaddress.IPv4Interface | ipaddress.IPv6Interface
+
+    @property
+    def ip(self) -> str:
+        return str(self.address.ip)
+
+    @property
+    def is_single(self) -> bool:
+        """Whether it has no subnet, like every floating address."""
+        return self.address.network.num_addresses == 1
+
+
+def read_addresses() -> list[OwnAddress]:
+    """Return the usable addresses of this machine, the primary ones of each interface first."""
+    names, found = dict(socket.if_nameindex()), []
+    for body in dump(rtnetlink.PROTOCOL, _GET_ADDRESS, rtnetlink.ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
+        family, bits, flags, _, index = rtnetlink.ADDRESS.unpack_from(body)
+        fields = dict(attributes(body[rtnetlink.ADDRESS.size :]))
+        if family in (socket.AF_INET, socket.AF_INET6) and index in names and not flags & _TENTATIVE:
+            packed = fields.get(_IFA_LOCAL) or fields[_IFA_ADDRESS]
+            found.append(OwnAddress(names[index], ipaddress.ip_interface((packed, bits))))
+    return found
+
+
+def has_carrier(interface: str) -> bool:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
+        answer = fcntl.ioctl(any_socket, _GET_FLAGS, interface.encode().ljust(40, b"\0"))
+    return bool(struct.unpack_from("=H", answer, 16)[0] & _RUNNING)
+
+
+def find_gateway(interface: str, *, ipv6: bool) -> str | None:
+    """Return the router of the preferred default route through `interface`."""
+    family, index, found = socket.AF_INET6 if ipv6 else socket.AF_INET, socket.if_nametoindex(interface), []
+    for body in dump(rtnetlink.PROTOCOL, _GET_ROUTE, rtnetlink.ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)):
+        _, bits, _, _, table, *_ = rtnetlink.ROUTE.unpack_from(body)
+        if bits == 0 and table == _MAIN_TABLE:
+            fields = dict(attributes(body[rtnetlink.ROUTE.size :]))
+            if fields.get(_RTA_LINK) == struct.pack("=I", index) and _RTA_GATEWAY in fields:
+                (metric,) = struct.unpack("=I", fields.get(_RTA_PRIORITY, bytes(4)))
+                found.append((metric, socket.inet_ntop(family, fields[_RTA_GATEWAY])))
+    return min(found)[1] if found else None
+
+
+def lease_on_loopback(address: str, lifetime_s: int) -> None:
+    """Make the address a local one, until the kernel removes it after `lifetime_s`. It is never chosen as a source."""
+    lifetimes = attribute(_IFA_LIFETIMES, struct.pack("=4I", 0, lifetime_s, 0, 0))
+    _request(_NEW_ADDRESS, _encode(address, LOOPBACK) + lifetimes, _CREATE_OR_REPLACE)
+
+
+def remove_address(address: str, interface: str) -> None:
+    """Remove the single address, if it is there. The same address with a subnet stays: it is the machine's own."""
+    try:
+        _request(_DELETE_ADDRESS, _encode(address, interface))
+    except OSError as error:
+        if error.errno != errno.EADDRNOTAVAIL:
+            raise
+
+
+def _encode(address: str, interface: str) -> bytes:
+    parsed = ipaddress.ip_address(address)
+    family = socket.AF_INET6 if parsed.version == 6 else socket.AF_INET
+    index = socket.if_nametoindex(interface)
+    header = rtnetlink.ADDRESS.pack(family, parsed.max_prefixlen, _WITHOUT_DUPLICATE_CHECK, _HOST_SCOPE, index)
+    # Only with IFA_ADDRESS does a deletion compare the prefix length.
+    return header + attribute(_IFA_LOCAL, parsed.packed) + attribute(_IFA_ADDRESS, parsed.packed)
+
+
+def _request(kind: int, body: bytes, flags: int = 0) -> None:
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, rtnetlink.PROTOCOL) as kernel:
+        kernel.send(message(kind, body, ACKNOWLEDGE | flags))
+        for answer_kind, answer in messages(kernel.recv(8192)):
+            if answer_kind == ERROR and (code := error_code(answer)):
+                raise OSError(code, os.strerror(code))

@@ -1,0 +1,83 @@
+"""Where on this machine each floating address belongs, and who the other candidates are there. Pure."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from msgspec import Struct
+
+from consensus.model.address import FloatingAddress
+from consensus.model.node import Node
+from runtime.addresses.kernel import LOOPBACK, OwnAddress
+from runtime.addresses.probe import Link, choose_link
+
+
+class Site(Struct, frozen=True):
+    """The interface for an address, and the node's own address from which it speaks VRRP there."""
+
+    interface: str
+    source: str
+
+
+def find_site(
+    row: FloatingAddress, own: Sequence[OwnAddress], advertised: str, floating: Collection[str]
+) -> Site | None:
+    """Return the site of `row`; None if this machine has none.
+
+    Args:
+        advertised: the address at which the other nodes reach this one.
+        floating: all floating addresses, none of which may be a source.
+    """
+    wanted = ipaddress.ip_address(row.address)
+    usable = [
+        each
+        for each in own
+        if each.address.version == wanted.version and each.interface != LOOPBACK and each.ip not in floating
+    ]
+    names = sorted({each.interface for each in usable})
+    links = [Link(name, b"", tuple(each.address for each in usable if each.interface == name)) for name in names]
+    link = choose_link(links, row.address, row.interface)
+    if link is None:
+        return None
+
+    def rank(each: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> tuple[bool, bool, bool]:
+        # Global IPv6 addresses come and go with the provider's prefix and with privacy extensions.
+        is_lasting = each.version == 6 and each.ip.is_link_local
+        return str(each.ip) == advertised, is_lasting, wanted in each.network
+
+    return Site(link.name, str(max(link.addresses, key=rank).ip))
+
+
+def list_peers(
+    address: str, site: Site, others: Iterable[Node], told: Mapping[str, Mapping[str, str]], own: Sequence[OwnAddress]
+) -> tuple[str, ...]:
+    """Return the sources of the other candidates.
+
+    Args:
+        told: the sources that nodes have named, by node id and address. A node that has named none is expected at its
+            advertised address, if that is on the site's link.
+    """
+    version = ipaddress.ip_address(address).version
+    subnets = [each.address.network for each in own if each.interface == site.interface]
+    peers = set[str]()
+    for node in others:
+        source = _parse(told.get(node.id, {}).get(address, ""))
+        if source is None and (advertised := _parse(node.facts.address)) is not None:
+            source = advertised if any(advertised in subnet for subnet in subnets) else None
+        if source is not None and source.version == version:
+            peers.add(str(source))
+    return tuple(sorted(peers - {site.source}))
+
+
+def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    """Return None for a host name. A zone is dropped, since it may be any text."""
+    try:
+        return ipaddress.ip_address(text.partition("%")[0])
+    except ValueError:
+        return None
+
+
+def find_holding(address: str, own: Iterable[OwnAddress]) -> OwnAddress | None:
+    """Return the address where the LAN can reach it. On the loopback interface it only serves open connections."""
+    return next((each for each in own if each.ip == address and each.interface != LOOPBACK), None)

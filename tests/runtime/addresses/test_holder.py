@@ -1,0 +1,245 @@
+"""Floating addresses with the real keepalived, on a LAN of network namespaces."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.commands import DeleteAddress
+from consensus.model.setting import Setting
+from consensus.queries.domains import API_DOMAIN
+from runtime.addresses import holder as holder_module
+from runtime.addresses import keepalived
+from runtime.addresses.services import ADDRESS_PROBE, AddressStatus, ProbeRequest
+from tests.runtime.addresses.lan import PORT, V4, V6, ask_name, open_lan, until
+from tests.runtime.network.conftest import own_network  # noqa: F401
+
+pytestmark = [pytest.mark.lab, pytest.mark.keepalived]
+soak = pytest.mark.soak
+
+
+@pytest.fixture
+def lan_of(own_network, tmp_path, monkeypatch):  # noqa: F811
+    return partial(open_lan, tmp_path, monkeypatch)
+
+
+async def test_an_address_is_held_fails_over_and_is_deleted(lan_of):
+    async with lan_of(3) as lan:
+        await lan.create(V4, V6)
+        for address in (V4, V6):
+            first = await lan.wait_for_holder(address)
+            assert await lan.ask(address) == first.name
+            assert (await first.ask_status())[address] == AddressStatus(held=True, interface="eth0")
+        for address in (V4, V6):
+            first = await lan.wait_for_holder(address)
+            lan.sh(f"ip link set {first.name} down")
+            second = await lan.wait_for_holder(address, but=[first])
+            assert await lan.ask(address) == second.name
+            assert (await first.ask_status())[address].problem == "the link of eth0 is down"
+            lan.sh(f"ip link set {first.name} up")
+
+        for address in (V4, V6):
+            await lan.cluster.do(DeleteAddress(address))
+        await until(lambda: not any(host.folder.exists() for host in lan.nodes), "the end of keepalived")
+        assert not any(host.holds(address) for host in lan.nodes for address in (V4, V6))
+
+
+@pytest.mark.parametrize("address", [V4, pytest.param(V6, marks=soak)])
+async def test_a_drain_breaks_no_connection(lan_of, address):
+    async with lan_of(3) as lan:
+        await lan.create(address)
+        await lan.wait_until_fit(address)
+        first = await lan.wait_for_holder(address)
+        async with await lan.connect(address) as lasting:
+            assert await ask_name(lasting) == first.name
+            async with lan.asking(address) as answers:
+                await until(lambda: answers[first.name] > 10, "answers")
+                await lan.drain(first)
+                second = await lan.wait_for_holder(address, but=[first])
+                await until(lambda: answers[second.name] > 100, "answers of the successor")
+            # Both sides ask for each other's hardware address again, and the former holder must not claim the address.
+            for host in (lan.client, first):
+                host.sh("ip neighbour flush all")
+                assert await ask_name(lasting) == first.name
+                assert await lan.ask(address) == second.name
+        assert first.proxy.keep_alives_ended == 1
+        await until(lambda: all(each.ip != address for each in first.list_addresses()), "the end of the handover")
+        await until(lambda: not first.sh("nft list tables"), "no rules at the former holder")
+
+
+@soak
+async def test_connections_to_containers_outlast_the_lease(lan_of, monkeypatch):
+    """A published port has no socket on the node, only an entry of connection tracking."""
+    monkeypatch.setattr("runtime.addresses.connections.LEASE_S", 3)
+    monkeypatch.setattr("runtime.addresses.handover._RENEW_S", 0.5)
+    async with lan_of(2) as lan:
+        for host in lan.nodes:
+            rule = f"ip daddr {V4} tcp dport {PORT} dnat to {host.address}"
+            host.sh(f"nft 'table ip ports {{ chain arriving {{ type nat hook prerouting priority -110; {rule}; }}; }}'")
+        await lan.create(V4)
+        await lan.wait_until_fit(V4)
+        first = await lan.wait_for_holder(V4)
+        async with await lan.connect(V4) as lasting:
+            await lan.drain(first)
+            await lan.wait_for_holder(V4, but=[first])
+            await lan.hear_adverts(first, 15)
+            assert await ask_name(lasting) == first.name
+
+
+@soak
+async def test_drains_in_turn_and_of_all_leave_one_holder(lan_of):
+    async with lan_of(2) as lan:
+        await lan.create(V4)
+        await lan.wait_until_fit(V4)
+        holder = await lan.wait_for_holder(V4)
+        async with lan.asking(V4) as answers:
+            for _ in range(4):
+                await lan.drain(former := holder)
+                holder = await lan.wait_for_holder(V4, but=[former])
+                await lan.drain(former, enable=False)
+                enough = answers[holder.name] + 20
+                await until(lambda: answers[holder.name] > enough, "answers of the successor")  # noqa: B023
+            await lan.drain(former)
+            await lan.drain(holder)
+            await lan.hear_adverts(former, 8)
+            assert await lan.wait_for_holder(V4) is holder
+        await lan.drain(former, enable=False)
+        await lan.wait_for_holder(V4, but=[holder])
+
+
+@soak
+async def test_new_nodes_new_addresses_and_restarts_of_the_daemon_move_nothing(lan_of):
+    """The newcomers have higher addresses, so they would win an election. One advertises another network."""
+    async with lan_of(1) as lan:
+        await lan.create(V4, V6)
+        (first,) = lan.nodes
+        await until(lambda: first.holds(V4) and first.holds(V6), "the only node to hold both")
+        pid = (first.folder / "vrrp.pid").read_text()
+        async with lan.asking(V4) as answers:
+            await lan.hear_adverts(await lan.add_node(), 5)
+            await lan.hear_adverts(await lan.add_node(advertised="198.51.100.3"), 5)
+            await first.stop_daemon()
+            await lan.hear_adverts(lan.nodes[1], 5)
+            first.start_daemon()
+            await lan.hear_adverts(lan.nodes[2], 5)
+            assert [host.count_elections() for host in lan.nodes] == [2, 0, 0]
+            await lan.create("192.0.2.51")
+            await lan.wait_for_holder("192.0.2.51")
+        assert list(answers) == [first.name]
+        assert (first.folder / "vrrp.pid").read_text() == pid
+
+
+@soak
+async def test_a_partition_ends_with_one_holder_that_clients_know(lan_of):
+    async with lan_of(2) as lan:
+        await lan.create(V4, V6)
+        await lan.wait_until_fit(V4, V6)
+        await until(lambda: all(len(host.holder._gateways._misses) == 2 for host in lan.nodes), "answers of routers")
+        for cut_off in lan.nodes:
+            lan.sh(f"ip link set {cut_off.name} master apart")
+            await until(lambda: all(host.holds(V4) and host.holds(V6) for host in lan.nodes), "two holders")
+            weight = cut_off.folder / "weight_192_0_2_50"
+            await until(lambda weight=weight: int(weight.read_text()) < 0, "a lost router")
+            assert "router" in (await cut_off.ask_status())[V4].problem
+            lan.sh(f"ip link set {cut_off.name} master lan")
+            for address in (V4, V6):
+                holder = await lan.wait_for_holder(address)
+                assert await lan.ask(address) == holder.name
+            await lan.wait_until_fit(V4, V6)
+
+
+@soak
+async def test_a_node_that_cannot_serve_gives_way_without_any_daemon(lan_of, monkeypatch):
+    async with lan_of(2) as lan:
+        fsm = lan.cluster.fsm
+        domain = Setting(key=API_DOMAIN, value="api.example.com", set_at_s=0.0)
+        fsm.state = replace(fsm.state, settings=fsm.state.settings.set(API_DOMAIN, domain))
+        for host in lan.nodes:
+            host.proxy.start()
+        await lan.create(V4)
+        await lan.wait_until_fit(V4)
+        first = await lan.wait_for_holder(V4)
+        for host in lan.nodes:
+            await host.stop_daemon()
+        first.proxy.stop()
+        second = await lan.wait_for_holder(V4, but=[first])
+        second.proxy.stop()
+        await lan.hear_adverts(first, 8)
+        assert second.holds(V4)
+
+        for host in lan.nodes:
+            host.proxy.start()
+        monkeypatch.setattr(holder_module, "DAEMON_LEASE_S", 3.0)
+        for host in lan.nodes:
+            host.start_daemon()
+        await lan.hear_adverts(first, 8)
+        await second.stop_daemon()
+        await lan.wait_for_holder(V4, but=[second])
+
+
+@soak
+async def test_orphaned_addresses_are_removed(lan_of):
+    async with lan_of(2) as lan:
+        await lan.create(V4)
+        await lan.wait_until_fit(V4)
+        first = await lan.wait_for_holder(V4)
+        await first.stop_daemon()
+        first.kill_keepalived()
+        await until(lambda: all(host.holds(V4) for host in lan.nodes), "two holders")
+        first.start_daemon()
+        second = await lan.wait_for_holder(V4, but=[first])
+
+        os.kill(int((second.folder / "vrrp.pid").read_text()), 9)
+        await until(lambda: second.count_backups() > 1, "a new child of keepalived")
+        last = await lan.wait_for_holder(V4)
+
+        await last.stop_daemon()
+        last.kill_keepalived()
+        await lan.cluster.do(DeleteAddress(V4))
+        last.start_daemon()
+        await until(lambda: not any(host.holds(V4) or host.folder.exists() for host in lan.nodes), "no remains")
+
+
+@soak
+async def test_a_node_that_leaves_hands_over_and_keeps_nothing(lan_of):
+    async with lan_of(2) as lan:
+        await lan.create(V4)
+        await lan.wait_until_fit(V4)
+        first = await lan.wait_for_holder(V4)
+        async with lan.asking(V4) as answers:
+            await until(lambda: answers, "answers")
+            with first.inside():
+                await first.holder.remove()
+            assert not first.keepalived.is_running()
+            assert not first.folder.exists()
+            assert all(each.ip != V4 for each in first.list_addresses())
+            await until(lambda: len(answers) == 2, "answers of the successor")
+
+
+@soak
+async def test_only_nodes_with_the_label_take_part(lan_of):
+    async with lan_of(1) as lan:
+        edge = await lan.add_node(labels={"edge": "yes"})
+        await lan.create(V4, node_selector={"edge": "yes"})
+        assert await lan.wait_for_holder(V4) is edge
+        assert not lan.nodes[0].folder.exists()
+        assert await lan.nodes[0].ask_status() == {}
+
+
+async def test_a_node_without_keepalived_or_a_subnet_says_so(lan_of, monkeypatch):
+    monkeypatch.setattr(keepalived.shutil, "which", lambda name, path: None)
+    async with lan_of(1) as lan:
+        (host,) = lan.nodes
+        nodes = lan.peers.channel(host.name).nodes
+        with host.inside():
+            result = await nodes.call(host.name, ADDRESS_PROBE, ProbeRequest(lan.client.address))
+        assert result.used_by
+        assert "keepalived is not installed" in result.problem
+        await lan.create(V4, "198.51.100.50")
+        await until(lambda: host.holder._problem, "a problem")
+        status = await host.ask_status()
+        assert "keepalived is not installed" in status[V4].problem
+        assert "no interface with a subnet" in status["198.51.100.50"].problem
