@@ -405,7 +405,7 @@ install_program() {
 
 # Prints the path of watcher.py in the program whose folder is $1; fails for a version without it.
 find_watcher() {
-  set -- "$1"/lib/python*/site-packages/hivemind/installation/watcher.py
+  set -- "$1/lib"/python*/site-packages/hivemind/installation/watcher.py
   [ -f "$1" ] && echo "$1"
 }
 

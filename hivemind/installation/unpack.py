@@ -150,6 +150,7 @@ def unpack(data: bytes, folder: Path) -> Path:
                 top, _, name = entry.name.partition("/")
                 if top == "program" or (top == "libraries" and same):
                     _write(archive, entry, packages, name)
+                    _reuse_bytecode(folder / "current" / packages.relative_to(new) / name, packages / name)
         if not same:
             _get_libraries(about["requirements"], packages, built_for=about["abi"])
         _make_command(new, home)
@@ -178,6 +179,16 @@ def _write(archive: tarfile.TarFile, entry: tarfile.TarInfo, folder: Path, name:
     target.parent.mkdir(parents=True, exist_ok=True)
     target.write_bytes(file.read())
     target.chmod(0o755 if entry.mode & 0o100 else 0o644)
+
+
+def _reuse_bytecode(old: Path, new: Path) -> None:
+    """Copy the bytecode of an unchanged module, which saves a working node most of the compiling."""
+    cached = Path("__pycache__", f"{new.stem}.{sys.implementation.cache_tag}.pyc")
+    if new.suffix == ".py" and old.exists() and (old.parent / cached).exists() and old.read_bytes() == new.read_bytes():
+        (new.parent / cached).parent.mkdir(exist_ok=True)
+        shutil.copyfile(old.parent / cached, new.parent / cached)
+        # Bytecode is valid for the time of its source.
+        os.utime(new, ns=(old.stat().st_atime_ns, old.stat().st_mtime_ns))
 
 
 def _get_libraries(releases: list[str], packages: Path, *, built_for: str) -> None:

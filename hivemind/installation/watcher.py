@@ -285,6 +285,8 @@ class Watcher:
     def _roll_back(self, record: Record) -> Record:
         host = self._host
         host.link(self._folder / "current", record.previous)
+        if not (host.units / SERVICE).exists():
+            return self._save(replace(record, state=ROLLED_BACK, reason="the service was uninstalled"))
         host.write(host.units / SERVICE, record.unit)
         host.run("systemctl", "daemon-reload")
         # A new program that fails at once has not even stopped the previous daemon.

@@ -11,14 +11,17 @@ import io
 import subprocess
 import sys
 import tarfile
+import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from hivemind.installation.method import FOLDER
 from hivemind.installation.script import script
 from tests.e2e.installing import ROOT
+from tests.lab.commands import run
 from tests.lab.debian import DebianLab, Machine, why_no_debian
 from tests.support.released import released_program
 
@@ -40,8 +43,19 @@ def pack_checkout(folder: Path) -> Path:
 
 def pack_release(folder: Path, release: str) -> Path:
     """Return the archive of a released commit that has the install script."""
-    released_program(folder / release, release)
-    return _pack(folder / release, folder / f"{release}.tar.gz")
+    sources = folder / release
+    released_program(sources, release)
+    # Debian 12's Python cannot select the curve, which only saves CPU.
+    identity = sources / "hivemind/peer/identity.py"
+    identity.write_text(identity.read_text().replace('context.set_ecdh_curve("X25519")', "pass"))
+    # Packing goes by the metadata, and the installed one names the libraries of this checkout.
+    project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
+    metadata = sources / f"hivemind-{project['version']}.dist-info"
+    metadata.mkdir(exist_ok=True)
+    needs = "".join(f"Requires-Dist: {each}\n" for each in project["dependencies"])
+    (metadata / "METADATA").write_text(f"Name: hivemind\nVersion: {project['version']}\n{needs}")
+    (metadata / "RECORD").write_text(f"{metadata.name}/METADATA,,\n")
+    return _pack(sources, folder / f"{release}.tar.gz")
 
 
 def _pack(sources: Path, archive: Path) -> Path:
@@ -86,6 +100,7 @@ def open_cluster(size: int, archive: Path, *, docker: bool = False) -> Iterator[
                 entry = f"admin_password: {PASSWORD}\n"
             else:
                 entry = f"join: {first.address}\ntoken: {_read_token(first)}\n"
+                _copy_program(first, machine)
             (machine.root / "root/config.yaml").write_text(engine + entry)
             install(machine, archive, "--config config.yaml")
             if machine is first:
@@ -94,6 +109,13 @@ def open_cluster(size: int, archive: Path, *, docker: bool = False) -> Iterator[
         for machine in lab.machines[1:]:
             _log_in(machine)
         yield lab
+
+
+def _copy_program(source: Machine, target: Machine) -> None:
+    """Spare a machine the 20 s of CPU that the script takes to unpack and compile the program."""
+    folder = FOLDER.relative_to("/")
+    (target.root / folder).mkdir()
+    run(["cp", "-a", (source.root / folder / "current").resolve(), target.root / folder])
 
 
 def _log_in(machine: Machine) -> None:

@@ -21,7 +21,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
 _CALL = """
 import json, sys, trio
 from pathlib import Path
-from hivemind.credentials.password_reset import Identity, call_once
+from hivemind.peer.client import call_once
+from hivemind.peer.identity import Identity
 own = Identity.load(Path("/var/lib/hivemind"))
 call = lambda: call_once(own, own.node_id, (sys.argv[1], 7946), sys.argv[2], json.loads(sys.argv[3]), timeout_s=600)
 print(json.dumps(trio.run(call)))

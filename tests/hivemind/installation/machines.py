@@ -108,7 +108,7 @@ sys.exit(os.path.exists(os.environ["ROOT"] + "/broken/pip"))
 """
 
 
-def pack_program(abi: str = "") -> bytes:
+def pack_program(abi: str = "", more_files: Mapping[str, str] | None = None) -> bytes:
     """An archive like that of `hivemind.installation.program`, with a program that records its commands."""
     about = {"version": "1.0", "abi": abi or sysconfig.get_config_var("SOABI"), "requirements": ["quart==0.23.1"]}
     metadata = "Name: hivemind\nVersion: 1.0\nRequires-Dist: quart>=0.20\nRequires-Dist: pytest; extra == 'dev'\n"
@@ -117,6 +117,7 @@ def pack_program(abi: str = "") -> bytes:
         "program/hivemind/__main__.py": _MAIN,
         "program/hivemind/config.py": "def load(*_): return type('', (), {'own_url': 'https://own'})",
         "program/hivemind-1.0.dist-info/METADATA": metadata,
+        **(more_files or {}),
     }
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import compileall
+import re
 import shutil
 import subprocess
 import sys
@@ -14,7 +16,7 @@ from hivemind.config import load
 from hivemind.installation.program import index, libraries
 from hivemind.installation.script import script
 from hivemind.installation.unpack import InstallError, unpack
-from tests.hivemind.installation.machines import Machine
+from tests.hivemind.installation.machines import Machine, pack_program
 from tests.support.cluster import clean_environment
 
 TOKEN = "hm1.abc.def"
@@ -99,6 +101,17 @@ def test_something_else_than_the_program_is_not_unpacked(data: bytes, tmp_path: 
     with pytest.raises(InstallError, match="not an archive of the program"):
         unpack(data, tmp_path)
     assert not list(tmp_path.iterdir())
+
+
+def test_only_unchanged_modules_keep_their_bytecode(tmp_path: Path) -> None:
+    old = unpack(pack_program(more_files={"program/same.py": "x = 1", "program/other.py": "x = 1"}), tmp_path)
+    (tmp_path / "current").symlink_to(old.name)
+    compileall.compile_dir(old / "lib", quiet=1)
+    new = unpack(pack_program(more_files={"program/same.py": "x = 1", "program/other.py": "x = 2"}), tmp_path)
+    command = [new / "bin/python", "-I", "-v", "-c", "import same, other; print(same.x, other.x)"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert done.stdout == "1 2\n"
+    assert re.findall(r"pyc matches .*/(same|other)\.py", done.stderr) == ["same"]
 
 
 def test_the_script_needs_only_the_standard_library() -> None:

@@ -209,6 +209,14 @@ def test_a_previous_version_that_fails_too_is_reported(tmp_path):
     assert machine.current == "old"
 
 
+def test_a_service_that_is_uninstalled_meanwhile_stays_so(tmp_path):
+    machine = Machine(tmp_path, "exit")
+    pause = machine.pause
+    machine.pause = lambda: pause() or (machine.units / SERVICE).unlink(missing_ok=True)
+    assert machine.upgrade().reason == "the service was uninstalled"
+    assert (machine.running, list(machine.units.iterdir())) == ("", [])
+
+
 def test_a_second_swap_is_refused_only_while_the_first_is_watched(tmp_path):
     machine = Machine(tmp_path)
     machine.begin()
