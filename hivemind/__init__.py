@@ -8,6 +8,7 @@ exception_groups.py  the first error of a group
 
 node/           puts the parts of a node together, and runs them
 machine/        the systemd unit, and the checks of `hivemind doctor`
+reboots/        reboots machines one at a time
 installation/   gives the program to new machines
 upgrade/        upgrades all nodes to the program of one
 lifecycle/      founding, joining, leaving, removal

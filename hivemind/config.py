@@ -43,6 +43,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         leader_wait_s: a request waits this long for a leader, then it is answered with 503. An election takes 1 to 3 s.
         token_key_lifetime_s: age at which the key that signs the API's tokens is replaced; at least a day, which is
             the lifetime of a token.
+        reboot_command: the program and arguments that reboot the machine. By default only the systemd service does so.
         offline_start_after_s: a daemon that finds no leader starts its tasks after this time, from its own replica.
         safe_mode: the daemon starts without its optional parts.
         reserved_memory: in bytes.
@@ -98,6 +99,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     voter_grace_s: float = 30.0
     deploy_watch_s: float = 10.0
     offline_start_after_s: float = 60.0
+    reboot_command: tuple[str, ...] = ()
     safe_mode: bool = False
     first_start: tuple[str, ...] = ()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -34,6 +35,13 @@ def _text(value: str) -> str:
     if not value:
         raise ValueError
     return value
+
+
+def _command(value: str) -> tuple[str, ...]:
+    words = tuple(shlex.split(value))
+    if not words or "\0" in value:
+        raise ValueError
+    return words
 
 
 def _port(value: str) -> int:
@@ -347,6 +355,12 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("lost_after", _seconds, "seconds", "How long a suspected node must be silent before it counts as lost."),
     Setting("voter_grace", _seconds, "seconds", "How long a lost voter keeps its vote before it is replaced."),
     Setting("deploy_watch", _seconds, "seconds", "How long new replicas must keep running until a deploy succeeds."),
+    Setting(
+        "reboot_command",
+        _command,
+        "a program and its arguments",
+        "What `node reboot` runs on this machine (default: `systemctl reboot` if the daemon is the systemd service).",
+    ),
     Setting(
         "offline_start_after",
         _seconds,

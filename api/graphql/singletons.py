@@ -23,11 +23,14 @@ from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.routes.cluster import ClusterAnswer
 from api.routes.health import COUNTED, HealthAnswer, health_answer
 from api.routes.images import ImageItem
+from api.views.node import SEE_CONTAINERS
 from api.views.overlay import OverlayView, overlay_view
+from api.views.reboot import RebootState, make_reboot_state
 
 SEE_CLUSTER = Need(Access.VIEW, "cluster:read")
 SEE_EVENTS = Need(Access.VIEW, "events:read")
 SEE_IMAGES = Need(Access.VIEW, "images:read")
+SEE_NODES = Need(Access.VIEW, "nodes:read")
 _TEXTS = GraphQLList(GraphQLNonNull(GraphQLString))
 _ABOUT_EVENTS = {
     "types": GraphQLArgument(_TEXTS),
@@ -64,6 +67,7 @@ def query_fields(types: Types, event: GraphQLObjectType) -> dict[str, GraphQLFie
         "cluster": GraphQLField(types.struct(ClusterAnswer), resolve=_cluster),
         "health": GraphQLField(GraphQLNonNull(types.struct(HealthAnswer, "ClusterHealth")), resolve=_health),
         "overlay": GraphQLField(GraphQLNonNull(types.struct(OverlayView)), resolve=_overlay),
+        "reboot_status": GraphQLField(GraphQLNonNull(types.struct(RebootState)), resolve=_reboot),
         "events": events,
     }
 
@@ -90,6 +94,13 @@ def _overlay(root: Any, info: Info) -> OverlayView:
     with api_errors():
         context.identity.authorise(SEE_CLUSTER)
     return overlay_view(context.state, context.members)
+
+
+def _reboot(root: Any, info: Info) -> RebootState:
+    context = context_of(info)
+    with api_errors():
+        context.identity.authorise(SEE_NODES)
+    return make_reboot_state(context.state, context.identity.reach(SEE_CONTAINERS))
 
 
 def _images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:

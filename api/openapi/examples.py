@@ -10,6 +10,7 @@ from msgspec import inspect
 
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
+from api.views.reboot import RebootBody
 from api.views.replication import ReplicationView, VolumeCopyView
 from consensus.model.alert_receiver import AlertReceiver, Silence
 from consensus.model.app_spec import AppSpec
@@ -220,6 +221,7 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     VulnerabilityException: _EXCEPTION,
     NodePool: {"name": "workers", "min": 1, "max": 5, "provider": "aws", "instance_type": "t3.large"},
     NewAddressBody: {"address": "192.168.1.50", "node_selector": {"role": "edge"}},
+    RebootBody: {"nodes": ["node-2"], "dry_run": True},
     CloudProvider: {"name": "aws", "provider_type": "aws", "region": "eu-central-1", "secret": "aws-key"},
     AlertReceiver: {"name": "ops", "min_severity": "warning", "webhook": {"url": "https://example.com/alerts"}},
     Silence: {"name": "maintenance", "subject": "node-3", "until": "2027-06-30T18:00:00Z", "reason": "new disks"},

@@ -25,7 +25,7 @@ namespaces.py        namespaces; tenants.py: the teams that they belong to
 network_policies.py  network policies; security_policies.py: which images may run
 image_scans.py       scans of images for vulnerabilities
 priority_classes.py  priority classes
-nodes.py             nodes; overlay.py: the network between them
+nodes.py             nodes; overlay.py: the network between them; reboots.py: reboots of their machines
 cloud_providers.py   cloud providers; cloud_instances.py: machines there; node_pools.py: groups of them
 images.py            images on the nodes; cluster_images.py: those that the cluster holds
 cluster.py           the cluster's status; join_tokens.py: tokens for new nodes;

@@ -10,7 +10,7 @@ job.py             jobs and their runs
 namespace.py       namespaces
 network_policy.py  network policies
 security_policy.py  security policies; image_scan.py: vulnerabilities of images
-node.py            nodes
+node.py            nodes; reboot.py: reboots of their machines
 overlay.py         the overlay network
 pipeline.py        pipelines; pipeline_run.py: their runs
 service.py         services

@@ -33,6 +33,7 @@ node.py            nodes; subnets.py: their part of the overlay's range
 origin.py          the conditions of a user's command, its idempotency key and its audit note
 pipeline.py        pipelines; pipeline_run.py: their runs
 priority.py        priority classes
+reboot.py          reboots of machines
 security_policy.py  security policies, and the images that they refuse
 service.py         services and their virtual addresses
 setting.py         settings of the whole cluster
@@ -81,6 +82,7 @@ from consensus.apply import (
     pipeline,
     pipeline_run,
     priority,
+    reboot,
     rows,
     secret,
     security_policy,
@@ -243,6 +245,11 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdateNodePool: node_pool.update,
     commands.DeleteNodePool: node_pool.delete,
     commands.ReportNodePool: node_pool.report,
+    commands.AdvanceReboot: reboot.advance,
+    commands.BeginReboot: reboot.begin,
+    commands.CancelReboot: reboot.cancel,
+    commands.DelayReboot: reboot.delay,
+    commands.EndReboot: reboot.end,
     commands.CreateSecret: secret.create,
     commands.UpdateSecret: secret.update,
     commands.DeleteSecret: secret.delete,

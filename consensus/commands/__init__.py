@@ -25,6 +25,7 @@ node.py            nodes
 overlay.py         the overlay
 pipeline.py        pipelines and their runs
 priority.py        priority classes
+reboot.py          reboots of machines
 secret.py          secrets
 security_policy.py  security policies
 service.py         services
@@ -158,6 +159,7 @@ from consensus.commands.pipeline import (
     UpdatePipeline,
 )
 from consensus.commands.priority import CreatePriorityClass, DeletePriorityClass
+from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.security_policy import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.commands.service import CreateService, DeleteService, UpdateService
@@ -342,6 +344,11 @@ AnyCommand = (
     | RaiseAlert
     | ResolveAlert
     | AcknowledgeAlert
+    | AdvanceReboot
+    | BeginReboot
+    | CancelReboot
+    | DelayReboot
+    | EndReboot
     | CreateSecret
     | UpdateSecret
     | DeleteSecret

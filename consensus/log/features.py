@@ -74,6 +74,7 @@ from consensus.commands.pipeline import (
     TriggerPipeline,
     UpdatePipeline,
 )
+from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.service import CreateService
 from consensus.commands.setting import ChangeSettings
@@ -268,6 +269,11 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     StopApp: 4,
     StartApp: 4,
     DismissDeployment: 4,
+    AdvanceReboot: 4,
+    BeginReboot: 4,
+    CancelReboot: 4,
+    DelayReboot: 4,
+    EndReboot: 4,
     ReportDevices: 4,
     SetVolumePolicy: 4,
     BeginHandover: 4,
@@ -416,6 +422,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.COPY_KEPT: 4,
     AlertKind.NO_ISOLATION: 4,
     AlertKind.JOB_FAILED: 4,
+    AlertKind.REBOOT_FAILED: 4,
     AlertKind.VOLUME_FULL: 4,
     AlertKind.COPY_LATE: 4,
     AlertKind.COPY_MISSING: 4,

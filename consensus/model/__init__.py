@@ -47,6 +47,7 @@ anonymous_volume.py  the volumes of replicas at paths for which their spec names
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there
 node_pool.py         node pools
+reboot.py            reboots of machines
 mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes
 upgrade.py           when the cluster has reached a feature level

@@ -43,6 +43,7 @@ class AlertKind(enum.StrEnum):
     COPY_KEPT = "copy-kept"
     NO_ISOLATION = "no-isolation"
     JOB_FAILED = "job-failed"
+    REBOOT_FAILED = "reboot-failed"
     VOLUME_FULL = "volume-full"
     COPY_LATE = "copy-late"
     COPY_MISSING = "copy-missing"

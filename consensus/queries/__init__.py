@@ -9,6 +9,7 @@ copy_quota.py       what copies on other nodes, and automatic snapshots in use, 
 data_uses.py        what uses a secret or a config file, and which versions of it
 domains.py          which apps have a domain, and which nodes answer it
 drain.py            the progress of a node's drain, and the reasons why tasks are still on the node
+reboots.py          the run of reboots
 dumps.py            where the commands of a backup schedule run, and whether they may
 endings.py          apps that are stopped, replicas that have ended, and what that means for the apps that depend on
                     them

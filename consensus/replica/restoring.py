@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import address, volume_copy, volume_group
+from consensus.apply import address, reboot, volume_copy, volume_group
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
@@ -65,6 +65,8 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
         draft.delete(VolumeAdoption, volume)
     volume_copy.forget_cluster(draft, before.id)
     volume_group.forget_cluster(draft)
+    # New nodes may get the names of the old ones, and nobody has ordered their reboot.
+    reboot.forget(draft)
     address.suspend_all(draft)
     if admin is not None:
         known = draft.state.users.get(admin.id)

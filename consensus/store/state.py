@@ -44,6 +44,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
+from consensus.model.reboot import RebootRun
 from consensus.model.run import Run
 from consensus.model.secret import DataKey, Secret, SecretAccess, SecretVersion
 from consensus.model.security_policy import SecurityPolicy
@@ -183,6 +184,7 @@ class State(Struct, frozen=True, kw_only=True):
     volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
     mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
     storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
+    reboots: Annotated[Map[str, RebootRun], Table(key="id", level=4)] = Map()
     addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 

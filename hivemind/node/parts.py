@@ -37,6 +37,8 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
+from hivemind.reboots.keeper import RebootKeeper
+from hivemind.reboots.machine import Machine
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
@@ -94,6 +96,10 @@ class Parts:
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
         keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
+        self._reboots = RebootKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
+        self._machine = Machine(
+            core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
+        )
         self.cloud = CloudParts(core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership)
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
@@ -140,6 +146,8 @@ class Parts:
             *self.network.list_parts(),
             Part("orchestrator", self.orchestrator.run),
             Part("volume-groups", self._keep_volumes, optional=False),
+            Part("reboots", self._reboots.run),
+            Part("reboot-command", self._machine.run),
             *self.containers.list_parts(),
             *self.certificates.list_parts(),
             *self.images.list_parts(),

@@ -44,18 +44,28 @@ def delay_stop(status: str, seconds: float) -> None:
 
 async def is_machine_stopping() -> bool:
     """Ask systemd whether the machine reboots or powers off. False without systemd, and if it does not answer."""
+    return await _ask("is-system-running") == "stopping"
+
+
+async def is_main_process() -> bool:
+    """Ask systemd whether this process is its service `hivemind`. Any child of a service inherits NOTIFY_SOCKET."""
+    return await _ask("show", "--property", "MainPID", "--value", "hivemind.service") == str(os.getpid())
+
+
+async def _ask(*arguments: str) -> str:
+    """Return the output of systemctl; "" without systemd, and if it does not answer."""
     if not is_service():
-        return False
+        return ""
     try:
         with trio.fail_after(_ASK_TIMEOUT_S):
-            # Its exit status is 0 only in the state `running`.
+            # The exit status of `is-system-running` is 0 only in the state `running`.
             done = await trio.run_process(
-                ["systemctl", "is-system-running"], capture_stdout=True, stderr=subprocess.DEVNULL, check=False
+                ["systemctl", *arguments], capture_stdout=True, stderr=subprocess.DEVNULL, check=False
             )
     except (OSError, trio.TooSlowError) as error:
         log.warning("service_manager_not_asked", reason=str(error) or "no answer")
-        return False
-    return done.stdout.strip() == b"stopping"
+        return ""
+    return done.stdout.decode(errors="replace").strip()
 
 
 def _notify(message: str) -> None:

@@ -26,6 +26,7 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from api.interfaces.exports import ExportName, ExportStatus
+from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
 from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
 from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
@@ -297,6 +298,7 @@ class FakeNodes:
     def __init__(self, world: World) -> None:
         self.handlers: dict[Service[Any, Any], Callable[[str, Any], Awaitable[Any]]] = {
             NODE_HISTORY: self._read_history,
+            CHECK_REBOOT: self._check_reboot,
             FORMER: lambda node, request: world.containers.former(node, **asdict(request)),
             READ_USAGE: lambda node, query: world.usage.read(node, query),
             READ_REQUESTS: lambda node, query: world.requests.read(node, query),
@@ -324,6 +326,9 @@ class FakeNodes:
     async def call(self, node_id: str, service: Service[Any, Any], request: Any) -> Any:
         assert msgspec.convert(msgspec.to_builtins(request), service.request) == request
         return await self.handlers[service](node_id, request)
+
+    async def _check_reboot(self, node_id: str, request: list[str]) -> RebootObstacles:
+        return RebootObstacles([], [])
 
     async def _fail(self, node_id: str, request: Any) -> Any:
         raise NodeUnreachable(f"node {node_id} does not answer: timeout")

@@ -72,6 +72,7 @@ FIELDS = {
     "GET /images/held": "cluster_images",
     "GET /nodes/{node_id}": "node",
     "GET /overlay": "overlay.nodes",
+    "GET /cluster/reboot": "reboot_status",
     "GET /priority-classes": "priority_classes",
     "GET /cluster": "cluster",
     "GET /config": "settings",

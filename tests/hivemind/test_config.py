@@ -149,6 +149,7 @@ _VALUES: dict[str, tuple[str, object]] = {
     "deploy_watch": ("30s", 30.0),
     "lost_after": ("9s", 9.0),
     "voter_grace": ("10s", 10.0),
+    "reboot_command": ("echo 'not now'", ("echo", "not now")),
     "offline_start_after": ("11", 11.0),
 }
 _NEEDED = {"tls_cert": "tls_key", "tls_key": "tls_cert", "tls_client_ca": "tls", "token": "join"}

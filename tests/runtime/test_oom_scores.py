@@ -19,6 +19,7 @@ WITHOUT_DAEMON = ("hivemind/cli/", "hivemind/machine/", "hivemind/installation/"
 PROTECTED = {
     "hivemind/observability/service_manager.py": "systemctl",
     "runtime/addresses/keepalived.py": "keepalived holds the floating addresses",
+    "hivemind/reboots/machine.py": "the command that reboots a machine, which may be short of memory",
     "runtime/engine/process/engine.py": "the shim, which sets the score of its task",
     "runtime/engine/process/exec.py": "`_as_task` sets the score",
     "runtime/engine/reserve.py": "systemctl",

@@ -582,6 +582,9 @@ def _cluster(scene: Scene) -> dict[str, Any]:
         f"DELETE {node}": lambda name: Write(None, ["node-2"], status=404),
         f"POST {node}/lock-out": lambda name: Write({"force": True}, ["node-2"], status=404),
         f"POST {node}/leave": lambda name: Write(None, ["node-2"], status=404),
+        # The daemon is no service and has no `reboot_command`, so it refuses whatever the sweep makes of this.
+        "POST /cluster/reboot": lambda name: Write({"nodes": ["node-1"], "dry_run": True}),
+        "POST /cluster/reboot/cancel": lambda name: Write(None, status=409),
         f"POST {node}/maintenance": lambda name: Write({"enable": True, "drain": False}, ["node-1"], undo=back),
         f"PUT {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),
         f"PATCH {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),

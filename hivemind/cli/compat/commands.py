@@ -259,7 +259,7 @@ ANSWERS = {
     "agent-info": "`hivemind node info NODE`, and `hivemind status`",
     "monitor ...": "`hivemind events --follow`, or `journalctl -u hivemind` on the node",
     "browse|dashboard|open|ui|url ...": "the dashboard is at / of every node: `hivemind context ls` shows the address",
-    "node reboot|restart ...": "reboot the machine itself: `hivemind help machines` says what to do before and after",
+    "node restart ...": "`hivemind node reboot NODE` reboots a machine, and `systemctl restart hivemind` its daemon",
     "node rename ...": "a node keeps its name; `hivemind node label NODE KEY=VALUE` describes it",
     "domain rm|remove|delete ...": "`hivemind app update APP --domain DOMAIN` sets the domains that an app keeps",
     "plan ...": "`hivemind app plan -f FILE`",

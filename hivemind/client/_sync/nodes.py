@@ -74,3 +74,27 @@ class SyncNodeMethods(SyncOperations):
     def extend_overlay(self, cidr: str) -> models.Done:
         """Add a range of addresses for the containers of more nodes."""
         return typed(self.post("/overlay/ranges", {"range": cidr}), models.Done)
+
+    def reboot_nodes(
+        self,
+        *,
+        nodes: Sequence[str] | None = None,
+        all: bool | None = None,
+        accept_gap: bool | None = None,
+        dry_run: bool | None = None,
+        timeout: str | int | float | None = None,
+    ) -> models.RebootPlan:
+        """Begin to drain, reboot and activate nodes, one at a time. A refusal lists all reasons."""
+        body = given({"nodes": nodes, "all": all, "accept_gap": accept_gap, "dry_run": dry_run, "timeout": timeout})
+        return typed(self.post("/cluster/reboot", body), models.RebootPlan)
+
+    def reboot_status(self) -> models.RebootState:
+        """Get the progress of the present or the last reboot."""
+        return typed(self.get("/cluster/reboot"), models.RebootState)
+
+    def cancel_reboot(self) -> models.RebootState:
+        """End the reboot and its drain. A machine that has its order is awaited, unless the request is repeated.
+
+        After a reboot that has failed, this resolves its alert.
+        """
+        return typed(self.post("/cluster/reboot/cancel"), models.RebootState)

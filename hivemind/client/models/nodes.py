@@ -565,3 +565,50 @@ class NodeHealthReport(Struct, frozen=True, kw_only=True):
     cpu_usage: float | None = None
     memory_usage: float | None = None
     disk_usage: float | None = None
+
+
+class RebootPlan(Struct, frozen=True, kw_only=True):
+    """The result of the checks before a reboot.
+
+    Attributes:
+        nodes: in the order of their reboots.
+        problems: why the reboot cannot be done. Only a dry run lists any.
+        gaps: what stops while a machine is down.
+    """
+
+    nodes: list[str]
+    problems: list[str]
+    gaps: list[str]
+
+
+class RebootProgress(Struct, frozen=True, kw_only=True):
+    """One order to reboot machines.
+
+    Attributes:
+        nodes: in the order of their reboots.
+        rebooted: the nodes that are back from their reboot.
+        node_id: the node whose turn it is, or at which the reboot has ended.
+        message: what the stage waits for, or why the reboot has failed or was cancelled. It may name apps, and is empty
+            without the permission to read all containers.
+        cancelling: whether the reboot ends as soon as the node is back.
+        timeout: how long each stage may take, in seconds.
+    """
+
+    id: str
+    status: str
+    nodes: list[str]
+    rebooted: list[str]
+    node_id: str
+    stage: str
+    message: str
+    accept_gap: bool
+    cancelling: bool
+    timeout: float
+    started_at: datetime
+    ended_at: datetime | None
+
+
+class RebootState(Struct, frozen=True, kw_only=True):
+    """The present or the last reboot. `reboot` is null if the cluster has had none."""
+
+    reboot: RebootProgress | None

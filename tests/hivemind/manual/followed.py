@@ -93,6 +93,7 @@ NOT_TYPED = {
     "./scripts/check": "CI runs it before the tests",
     "./scripts/dev": "tests/scripts/test_dev_cluster.py runs it with a stand-in for the daemon",
     "hivemind node add": "tests/e2e/test_cloud_machines.py does so with a machine of its own",
+    "hivemind node reboot": "tests/sim/cluster/test_reboots.py and tests/e2e/test_reboots.py have their own machines",
     "hivemind node rm node-3 --force --rotate-keys": "tests/sim/cluster/test_lock_out.py has a cluster of its own",
     "./scripts/install": "tests/e2e/test_install_from_clone.py does so on a machine of its own",
     "python3 -m scripts.drill": "tests/e2e/test_volume_copies.py runs it, and cuts the power",

@@ -69,6 +69,7 @@ EMPTIED = {
     "volume_groups",
     "mirror_discards",
     "storage_pools",
+    "reboots",
 }
 CHANGED = {"tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"}
 

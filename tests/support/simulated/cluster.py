@@ -96,6 +96,11 @@ class SimulatedNode(Node):
         actions: dict[int, Callable[[], None]] = {signal.SIGTERM: self._stop.set, signal.SIGKILL: self._scope.cancel}
         self.loop.call(actions[number])
 
+    async def shut_down(self) -> None:
+        """Stop the daemon as SIGTERM does, from a task of the loop."""
+        self._stop.set()
+        await self._ended.wait()
+
     def sigstop(self) -> None:
         self._resume = self._resume or self.loop.hold_tasks(lambda task: task.context.get(current_node) is self)
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.cluster.node_add import add
+from hivemind.cli.commands.cluster.node_reboot import reboot
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.seconds import Seconds
@@ -54,6 +55,7 @@ def node() -> None:
 
 
 node.add_command(add)
+node.add_command(reboot)
 add_list(node, "/nodes", "nodes", _COLUMNS, "List the nodes.", row=lambda row: _add_room(row))
 add_request(
     node,

@@ -11,6 +11,7 @@ import { NAMESPACE, since, status } from "../parts/columns.js";
 import { Action } from "../parts/dialog.js";
 import { Check } from "../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../parts/page.js";
+import { Reboot, RebootProgress } from "../parts/reboot.js";
 import { Ago, Empty, Meter, Problem, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Usage } from "../parts/usage.js";
@@ -45,6 +46,7 @@ export function Node({ id }) {
   return html`<${Page} title=${id} up=${up} state=${html`<${Status} of=${stateOf(node)} />`} actions=${html`<${Actions} node=${node} />`}
     about=${node.message || null} command=${["node", "info", id]}>
     <${Problem} error=${error} />
+    <${RebootProgress} id=${id} />
     ${node.drain && html`<${Drain} drain=${node.drain} />`}
     ${node.conditions.length > 0 &&
     html`<${Panel} title="Problems">
@@ -106,6 +108,7 @@ function Actions({ node }) {
     ${!node.draining &&
     html`<${Action} needs=${needs} label="Drain" title=${`Drain ${id}`} command=${["node", "drain", id]} run=${set({ enable: true, drain: true })}
       about="Containers move to other nodes; if possible, replacements start before the old ones stop. Volumes with copies move with their apps. Apps with another volume on this node stay until you stop them or move the volume." />`}
+    <${Reboot} id=${id} />
     <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id, ...(lockOut ? ["--force", "--rotate-keys"] : [])]}
       about="Drain it first, so that nothing is interrupted. Its machine keeps the join token, the cluster's keys and all secrets."
       opened=${() => setLockOut(false)} run=${() => goAfter(lockOut ? post(`/nodes/${part(id)}/lock-out`, { force: true }) : del(`/nodes/${part(id)}`), "nodes")}>

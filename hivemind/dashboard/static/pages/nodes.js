@@ -5,6 +5,7 @@ import { html } from "../core/html.js";
 import { useRows } from "../core/live.js";
 import { to } from "../core/router.js";
 import { Page } from "../parts/page.js";
+import { Reboot, RebootProgress } from "../parts/reboot.js";
 import { Meter, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { AddMachine } from "./add-machine.js";
@@ -43,7 +44,8 @@ export const Nodes = ({ path }) => (path.length ? html`<${Node} key=${path[0]} i
 
 function List() {
   const { rows, error } = useRows("/nodes", { every: 5 });
-  return html`<${Page} title="Nodes" actions=${html`<${Upgrade} /><${AddMachine} />`} command=${["node", "ls"]}>
+  return html`<${Page} title="Nodes" actions=${html`<${Upgrade} /><${Reboot} /><${AddMachine} />`} command=${["node", "ls"]}>
+    <${RebootProgress} />
     <${Table} label="nodes" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ node) => node.id}
       href=${(/** @type {any} */ node) => to("nodes", node.id)}
       filters=${{ Status: (/** @type {any} */ node) => node.status }} />

@@ -26,6 +26,7 @@ export const REMEDIES = {
   "failover-waits": ["Start the lost machine, or promote a copy on the volume's page, which shows what would be lost.", "volumes"],
   "copy-kept": ["Download the copy to see what it holds. Then restore it, or delete it.", "kept-copies"],
   "node-lost": ["Check the machine and its network. Its replicas start elsewhere; remove the node if it does not come back.", "nodes"],
+  "reboot-failed": ["Check the machine, and activate its node if it is still drained. hivemind node reboot --cancel resolves the alert.", "nodes"],
   "mass-node-loss": ["The network between the machines is the likely cause. Nothing is moved until a majority is back.", ""],
   "engine-unavailable": ["Start the container engine on the machine: systemctl start docker.", "nodes"],
   "disk-full": ["Free space on the machine: hivemind image prune removes images that nothing uses.", "nodes"],

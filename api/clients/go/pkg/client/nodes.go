@@ -62,3 +62,18 @@ func (c *Client) ChangeNodeLabels(ctx context.Context, id string, change *types.
 func (c *Client) Leave(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/nodes/"+part(id)+"/leave", nil)
 }
+
+// RebootNodes begins to drain, reboot and activate nodes, one at a time. A refusal lists all reasons.
+func (c *Client) RebootNodes(ctx context.Context, reboot *types.Reboot) (*types.RebootPlan, error) {
+	return one[types.RebootPlan](ctx, c, post, "/cluster/reboot", reboot)
+}
+
+// RebootStatus gets the progress of the present or the last reboot.
+func (c *Client) RebootStatus(ctx context.Context) (*types.RebootState, error) {
+	return one[types.RebootState](ctx, c, get, "/cluster/reboot", nil)
+}
+
+// CancelReboot ends the reboot and its drain. A machine that has its order is awaited, unless the request is repeated.
+func (c *Client) CancelReboot(ctx context.Context) (*types.RebootState, error) {
+	return one[types.RebootState](ctx, c, post, "/cluster/reboot/cancel", nil)
+}

@@ -175,3 +175,55 @@ type TaintName struct {
 	Key    string `json:"key"`
 	Effect string `json:"effect,omitempty"`
 }
+
+// Reboot is an order to reboot machines, one at a time.
+type Reboot struct {
+	// Nodes: in the order of their reboots.
+	Nodes []string `json:"nodes,omitempty"`
+	// All: every node, the leader last, in place of Nodes.
+	All bool `json:"all,omitempty"`
+	// AcceptGap: go on although apps, floating addresses or the quorum stop while a machine is down.
+	AcceptGap bool `json:"accept_gap,omitempty"`
+	// DryRun: only check.
+	DryRun bool `json:"dry_run,omitempty"`
+	// Timeout: how long each stage of a node may take: its drain, its reboot, and the return of apps and copies.
+	Timeout Quantity `json:"timeout,omitempty"`
+}
+
+// RebootPlan is the result of the checks before a reboot.
+type RebootPlan struct {
+	// Nodes: in the order of their reboots.
+	Nodes []string `json:"nodes"`
+	// Problems: why the reboot cannot be done. Only a dry run lists any.
+	Problems []string `json:"problems"`
+	// Gaps: what stops while a machine is down.
+	Gaps []string `json:"gaps"`
+}
+
+// RebootState is the present or the last reboot. Reboot is null if the cluster has had none.
+type RebootState struct {
+	Reboot *RebootProgress `json:"reboot"`
+}
+
+// RebootProgress is part of what GET /cluster/reboot answers. One order to reboot machines.
+type RebootProgress struct {
+	ID     string `json:"id"`
+	Status string `json:"status"`
+	// Nodes: in the order of their reboots.
+	Nodes []string `json:"nodes"`
+	// Rebooted: the nodes that are back from their reboot.
+	Rebooted []string `json:"rebooted"`
+	// NodeID: the node whose turn it is, or at which the reboot has ended.
+	NodeID string `json:"node_id"`
+	Stage  string `json:"stage"`
+	// Message: what the stage waits for, or why the reboot has failed or was cancelled. It may name apps, and is empty
+	// without the permission to read all containers.
+	Message   string `json:"message"`
+	AcceptGap bool   `json:"accept_gap"`
+	// Cancelling: whether the reboot ends as soon as the node is back.
+	Cancelling bool `json:"cancelling"`
+	// Timeout: how long each stage may take, in seconds.
+	Timeout   float64    `json:"timeout"`
+	StartedAt time.Time  `json:"started_at"`
+	EndedAt   *time.Time `json:"ended_at"`
+}

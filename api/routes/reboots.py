@@ -1,0 +1,88 @@
+"""Reboots of machines, one at a time."""
+
+from __future__ import annotations
+
+from api.auth.access import Access
+from api.containers.upgrades import find_running_upgrade
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import Conflict, NotFound
+from api.http.responses import Response
+from api.interfaces.reboots import CHECK_REBOOT
+from api.resources.route import Route
+from api.views.node import SEE_CONTAINERS
+from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state
+from consensus.commands import BeginReboot, CancelReboot
+from consensus.model.node import NodeStatus
+from consensus.model.quantity import duration_s
+
+
+def _choose_nodes(call: Call, body: RebootBody) -> list[str]:
+    for node_id in body.nodes:
+        if node_id not in call.state.nodes:
+            raise NotFound(f"nodes: there is no node {node_id[:80]!r}")
+    members = (node.id for node in call.state.nodes.values() if node.status is not NodeStatus.LEFT)
+    return body.nodes or sorted(members, key=lambda node_id: (node_id == call.deps.cluster.leader_id, node_id))
+
+
+async def reboot_nodes(call: Call) -> Response:
+    """Begin to drain, reboot and activate nodes, one at a time. A refusal lists all reasons."""
+    body = await call.decode_body(RebootBody)
+    refuse_problems(body.problems())
+    node_ids = _choose_nodes(call, body)
+    found = await call.deps.nodes.call(call.deps.cluster.node_id, CHECK_REBOOT, node_ids)
+    problems, gaps = found.problems, found.gaps
+    if await find_running_upgrade(call.state, call.deps.nodes) is not None:
+        problems = ["an upgrade of the cluster is under way", *problems]
+    if not call.identity.reach(SEE_CONTAINERS).everywhere:
+        gaps = ["something would stop; the details need the permission containers:read"] if gaps else []
+    if not body.dry_run:
+        if reasons := [*problems, *([] if body.accept_gap else gaps)]:
+            advice = [] if problems else ["--accept-gap (`accept_gap` in the API) reboots all the same"]
+            raise Conflict("\n".join(["no machine was rebooted:", *(f"  {each}" for each in reasons), *advice]))
+        await call.propose(BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout)))
+    return Response(RebootPlan(nodes=node_ids, problems=problems, gaps=gaps))
+
+
+async def get_reboot_status(call: Call) -> Response:
+    """Get the progress of the present or the last reboot."""
+    return Response(make_reboot_state(call.state, call.identity.reach(SEE_CONTAINERS)))
+
+
+async def cancel_reboot(call: Call) -> Response:
+    """End the reboot and its drain. A machine that has its order is awaited, unless the request is repeated.
+
+    After a reboot that has failed, this resolves its alert.
+    """
+    await call.propose(CancelReboot())
+    return await get_reboot_status(call)
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/cluster/reboot",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=reboot_nodes,
+        body=RebootBody,
+        answer=RebootPlan,
+        replicated=False,
+    ),
+    Route(
+        method="GET",
+        path="/cluster/reboot",
+        access=Access.VIEW,
+        permission="nodes:read",
+        handler=get_reboot_status,
+        answer=RebootState,
+    ),
+    Route(
+        method="POST",
+        path="/cluster/reboot/cancel",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=cancel_reboot,
+        answer=RebootState,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,167 @@
+"""Reboots of machines. A stage and its effect on the node are one entry, so a new leader finds nothing half done."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import alert, node
+from consensus.apply.draft import Draft
+from consensus.commands import (
+    AdvanceReboot,
+    BeginReboot,
+    CancelReboot,
+    DelayReboot,
+    EndReboot,
+    RaiseAlert,
+    ResolveAlert,
+    SetMaintenance,
+)
+from consensus.commands.reboot import RebootPosition
+from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.reboot import RebootRun, RebootStatus, RebootStep
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.drain import count_available
+from consensus.queries.reboots import count_complete_copies, find_reboot, find_running_reboot
+
+_ALERT_ID = AlertKind.REBOOT_FAILED.id_of()
+_BY_USER = "a user has cancelled it"
+
+
+def begin(draft: Draft, command: BeginReboot) -> AnyOutcome:
+    node_ids = command.node_ids
+    if not node_ids or len(set(node_ids)) < len(node_ids):
+        return invalid("nodes: expected at least one node, and each only once")
+    for node_id in node_ids:
+        if node_id not in draft.state.nodes:
+            return not_found("node", node_id)
+    if (running := find_running_reboot(draft.state)) is not None:
+        return conflict(f"the reboot of node {running.step.node_id} is under way")
+    forget(draft)
+    run = RebootRun(
+        id=draft.mint(),
+        node_ids=node_ids,
+        accept_gap=command.accept_gap,
+        timeout_s=command.timeout_s,
+        step=RebootStep(node_id=node_ids[0], since_s=draft.time_s),
+        started_at_s=draft.time_s,
+    )
+    draft.put(run)
+    return Done()
+
+
+def forget(draft: Draft) -> None:
+    """Delete the run and its alert."""
+    if (run := find_reboot(draft.state)) is not None:
+        draft.delete(RebootRun, run.id)
+    if _ALERT_ID in draft.state.alerts:
+        alert.resolve(draft, ResolveAlert(_ALERT_ID))
+
+
+def cancel(draft: Draft, command: CancelReboot) -> AnyOutcome:
+    run = find_running_reboot(draft.state)
+    if run is None:
+        if _ALERT_ID in draft.state.alerts:
+            return alert.resolve(draft, ResolveAlert(_ALERT_ID))
+        return conflict("no reboot is under way")
+    if run.step.stage != "rebooting":
+        _restore(draft, run.step)
+        _finish(draft, run, "cancelled", _BY_USER)
+    elif run.cancelling:
+        _finish(draft, run, "cancelled", f"{_BY_USER}, and node {run.step.node_id} stays drained")
+    else:
+        draft.put(replace(run, cancelling=True))
+    return Done()
+
+
+def advance(draft: Draft, command: AdvanceReboot) -> AnyOutcome:
+    run = _find(draft, command.position)
+    if isinstance(run, Refusal):
+        return run
+    step = replace(run.step, since_s=draft.time_s)
+    if step.node_id not in draft.state.nodes:
+        return not_found("node", step.node_id)
+    match step.stage:
+        case "checking":
+            step = _drain(draft, replace(step, addresses=command.addresses))
+        case "draining":
+            if not draft.state.nodes[step.node_id].draining:
+                return conflict(f"node {step.node_id!r} was activated meanwhile")
+            tasks = sorted(draft.state.list_unfinished_tasks(step.node_id), key=lambda task: task.id)
+            remaining = {task.id: task.status.restart_count for task in tasks if task.serving}
+            step = replace(step, stage="rebooting", boot=command.boot, remaining=remaining)
+        case "rebooting":
+            _restore(draft, step)
+            step = replace(step, stage="recovering")
+            if run.cancelling:
+                _finish(draft, replace(run, step=step), "cancelled", _BY_USER)
+                return Done()
+        case "recovering":
+            if run.rebooted == run.node_ids:
+                _finish(draft, run, "completed", "")
+                return Done()
+            step = RebootStep(node_id=run.node_ids[len(run.rebooted)], since_s=draft.time_s)
+    draft.put(replace(run, step=step, message=""))
+    return Done()
+
+
+def delay(draft: Draft, command: DelayReboot) -> AnyOutcome:
+    run = _find(draft, command.position)
+    if isinstance(run, Refusal):
+        return run
+    draft.put(replace(run, message=command.message))
+    return Done()
+
+
+def end(draft: Draft, command: EndReboot) -> AnyOutcome:
+    run = _find(draft, command.position)
+    if isinstance(run, Refusal):
+        return run
+    if command.restores:
+        _restore(draft, run.step)
+    _finish(draft, run, command.status, command.message)
+    if command.status == "failed":
+        raised = Alert(
+            id=_ALERT_ID,
+            kind=AlertKind.REBOOT_FAILED,
+            severity=Severity.WARNING if command.restores else Severity.CRITICAL,
+            resource=f"node/{run.step.node_id}",
+            message=f"The reboot has stopped at node {run.step.node_id}: {command.message}",
+            created_at_s=draft.time_s,
+        )
+        alert.raise_alert(draft, RaiseAlert(raised))
+    return Done()
+
+
+def _find(draft: Draft, position: RebootPosition) -> RebootRun | Refusal:
+    run = find_running_reboot(draft.state)
+    if run is None or RebootPosition(run.id, run.step.node_id, run.step.stage) != position:
+        return conflict("the reboot has gone on meanwhile")
+    return run
+
+
+def _drain(draft: Draft, step: RebootStep) -> RebootStep:
+    """Drain the step's node, and return the step with what the cluster must have again afterwards."""
+    state, before = draft.state, draft.state.nodes[step.node_id]
+    apps = sorted({task.app for task in state.list_unfinished_tasks(before.id) if task.app in state.apps})
+    groups = (each for _, each in sorted(state.volume_groups.items()) if before.id in (each.writer, *each.mirror_ids))
+    node.set_maintenance(draft, SetMaintenance(node_id=before.id, enable=True, drain=True))
+    return replace(
+        step,
+        stage="draining",
+        was_in_maintenance=before.maintenance,
+        was_draining=before.draining,
+        replicas={name: count_available(state, state.apps[name]) for name in apps},
+        copies={volume: count_complete_copies(state, group) for group in groups for volume in group.volumes},
+    )
+
+
+def _restore(draft: Draft, step: RebootStep) -> None:
+    """Undo the step's drain, unless a user has changed the node's availability since."""
+    now = draft.state.nodes.get(step.node_id)
+    if step.stage in ("draining", "rebooting") and now is not None and now.draining:
+        earlier = SetMaintenance(node_id=now.id, enable=step.was_in_maintenance, drain=step.was_draining)
+        node.set_maintenance(draft, earlier)
+
+
+def _finish(draft: Draft, run: RebootRun, status: RebootStatus, message: str) -> None:
+    draft.put(replace(run, status=status, message=message, cancelling=False, ended_at_s=draft.time_s))

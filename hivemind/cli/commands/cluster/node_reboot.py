@@ -1,0 +1,98 @@
+"""``hivemind node reboot``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import Exit, print_remark
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.printing import show
+
+_PATH = "/cluster/reboot"
+
+
+@click.command()
+@click.argument("node_id", nargs=-1)
+@click.option("--all", "every", is_flag=True, help="Reboot every node, the leader last.")
+@click.option(
+    "--accept-gap", is_flag=True, help="Reboot even if apps, floating addresses or the quorum stop meanwhile."
+)
+@click.option("--dry-run", is_flag=True, help="Only check, and list the order and all reasons against it.")
+@click.option("--detach", "-d", is_flag=True, help="Return once the reboot has begun.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds that each stage may take.")
+@click.option("--status", is_flag=True, help="Follow the present reboot, or show how the last one has ended.")
+@click.option("--cancel", is_flag=True, help="End the present reboot, or resolve the alert of one that has failed.")
+@pass_session
+def reboot(
+    session: Session,
+    node_id: Sequence[str],
+    every: bool,
+    accept_gap: bool,
+    dry_run: bool,
+    detach: bool,
+    timeout: float,
+    status: bool,
+    cancel: bool,
+) -> None:
+    """Drain, reboot and activate machines, one at a time.
+
+    The next node's turn comes when apps and copies of volumes are whole again. The command refuses beforehand what
+    would lose the quorum or stop an app. The cluster does the work, so it goes on after Ctrl-C, and when the machine
+    of this command reboots.
+    """
+    if bool(node_id) + every + status + cancel != 1:
+        raise click.UsageError("expected either nodes, or one of --all, --status and --cancel")
+    if (status or cancel) and (accept_gap or dry_run):
+        raise click.UsageError("--accept-gap and --dry-run need nodes or --all")
+    if cancel:
+        _cancel(session)
+        return
+    if not status:
+        body = {
+            "nodes": node_id,
+            "all": every,
+            "accept_gap": accept_gap,
+            "dry_run": dry_run,
+            "timeout": f"{timeout:.0f}s",
+        }
+        plan = session.ask(lambda client: client.post(_PATH, body))
+        if dry_run:
+            _show_plan(session, plan, accept_gap=accept_gap)
+            return
+        for gap in plan["gaps"]:
+            print_remark(f"warning: {gap}")
+
+    from hivemind.cli.waits.reboot_progress import follow_reboot, report_reboot
+
+    report_reboot(session, follow_reboot(session, until_end=not detach))
+
+
+def _show_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
+    """Print the result of a dry run. Exits as the reboot would if that were refused."""
+    if session.output == "table":
+        click.echo(f"Would reboot {', then '.join(plan['nodes'])}")
+        for kind, reasons in (("problem", plan["problems"]), ("gap", plan["gaps"])):
+            for reason in reasons:
+                click.echo(f"{kind}: {reason}")
+    else:
+        show(session.output, plan)
+    if plan["problems"] or (plan["gaps"] and not accept_gap):
+        sys.exit(Exit.CONFLICT)
+
+
+def _cancel(session: Session) -> None:
+    answer = session.ask(lambda client: client.post(f"{_PATH}/cancel"))
+    run = answer["reboot"]
+    if session.output != "table":
+        show(session.output, answer)
+    elif run["cancelling"]:
+        click.echo(f"The reboot ends when {run['node_id']} is back; a second --cancel leaves it drained")
+    elif run["status"] == "failed":
+        click.echo("Alert of the failed reboot resolved")
+    else:
+        click.echo(f"Reboot cancelled at {run['node_id']}")

@@ -1,0 +1,102 @@
+"""Follows a reboot of machines, also while the node that answers is down."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import click
+import trio
+from msgspec.structs import replace
+
+from hivemind.cli.connection.link import Link, list_saved_nodes
+from hivemind.cli.connection.session import Session
+from hivemind.cli.exits import Exit, explain_interrupt
+from hivemind.cli.output.printing import show
+from hivemind.cli.output.progress import Bar, show_bar
+from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
+
+Run = dict[str, Any]
+
+_PATH = "/cluster/reboot"
+_SHORTEST_PAUSE_S = 1.0
+_LONGEST_PAUSE_S = 5.0
+"""Keeps a long wait under the API's 1,000 requests an hour."""
+_ANSWER_S = 40.0
+_LEAST_PATIENCE_S = 120.0
+_GOES_ON = "The reboot goes on: `hivemind node reboot --status` follows it, and `--cancel` ends it"
+
+
+def follow_reboot(session: Session, *, until_end: bool) -> Run | None:
+    """Return the present or the last reboot; with `until_end`, when it has ended. None if the cluster has had none.
+
+    Raises ClientError, for an unreachable cluster only after the time that a machine may take to reboot.
+    """
+    run: Run | None = session.ask(lambda client: client.get(_PATH))["reboot"]
+    if run is None or run["status"] != "running" or not until_end:
+        return run
+    link = session.link
+    if link.ca is not None:
+        link = Link(list(dict.fromkeys([*link.servers, *list_saved_nodes(link.ca)])), link.ca)
+    with explain_interrupt(_GOES_ON), show_bar(f"{run['node_id']}: {run['stage']}") as bar:
+        return replace(session, given_link=link).run(lambda client: _follow(client, run, bar))
+
+
+async def _follow(client: Client, run: Run, bar: Bar) -> Run:
+    pause_s, heard_at_s, is_silent = _SHORTEST_PAUSE_S, trio.current_time(), False
+    while run["status"] == "running":
+        bar.update(len(run["rebooted"]), len(run["nodes"]), describe_stage(run))
+        await trio.sleep(pause_s)
+        pause_s = min(_LONGEST_PAUSE_S, 1.5 * pause_s)
+        try:
+            now = await _read(client)
+        except (ServerUnreachable, ApiError) as error:
+            is_passing = error.status == 429 or error.status >= 500 if isinstance(error, ApiError) else True
+            is_overdue = trio.current_time() - heard_at_s > max(_LEAST_PATIENCE_S, run["timeout"])
+            if is_overdue or not is_passing or isinstance(error, UntrustedServer):
+                bar.say(_GOES_ON)
+                raise
+            if not is_silent:
+                bar.say("waiting for the server to answer again")
+            is_silent = True
+            continue
+        heard_at_s, is_silent = trio.current_time(), False
+        # A node that has just started may answer from an earlier state.
+        if now is not None and now["id"] == run["id"] and len(now["rebooted"]) >= len(run["rebooted"]):
+            pause_s = pause_s if now["stage"] == run["stage"] else _SHORTEST_PAUSE_S
+            run = now
+        elif now is not None and now["started_at"] > run["started_at"]:
+            raise click.ClickException("this reboot has ended, and another has begun: `--status` follows that")
+    return run
+
+
+async def _read(client: Client) -> Run | None:
+    with trio.move_on_after(_ANSWER_S):
+        run: Run | None = (await client.get(_PATH))["reboot"]
+        return run
+    raise ServerUnreachable(f"no answer within {_ANSWER_S:g} s")
+
+
+def describe_stage(run: Run) -> str:
+    return f"{run['node_id']}: {run['stage']}{run['message'] and ': '}{run['message']}"
+
+
+def report_reboot(session: Session, run: Run | None) -> None:
+    """Print the state of a reboot. Exits 1 if it has failed or was cancelled."""
+    if session.output != "table":
+        show(session.output, {"reboot": run})
+    elif run is None:
+        click.echo("The cluster has rebooted no machine")
+    elif run["status"] == "running":
+        click.echo(f"{describe_stage(run)}\n{_GOES_ON}")
+    elif run["rebooted"]:
+        click.echo(f"Rebooted {', '.join(run['rebooted'])}")
+    if run is not None and run["status"] in ("failed", "cancelled"):
+        ending = "has stopped" if run["status"] == "failed" else "was cancelled"
+        reason = run["message"] and f": {run['message']}"
+        click.echo(f"hivemind: the reboot {ending} at {run['node_id']}{reason}", err=True)
+        # A machine that got its order needs a person, and no further order.
+        ordered = [*run["rebooted"], run["node_id"]] if run["stage"] == "rebooting" else run["rebooted"]
+        if rest := [node_id for node_id in run["nodes"] if node_id not in ordered]:
+            click.echo(f"hivemind: `hivemind node reboot {' '.join(rest)}` goes on with the rest", err=True)
+        sys.exit(Exit.GENERAL)

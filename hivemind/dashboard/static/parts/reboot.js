@@ -1,0 +1,44 @@
+// Reboots of machines: the action that begins one, and its progress.
+
+import { post } from "../core/api.js";
+import { html, useState } from "../core/html.js";
+import { useLive } from "../core/live.js";
+import { Action } from "./dialog.js";
+import { Check } from "./form.js";
+import { Panel } from "./page.js";
+import { Ago, prose, Status } from "./state.js";
+
+/** @param {{id?: string}} props `id`: the node; without it, all nodes */
+export function Reboot({ id }) {
+  const [acceptGap, setAcceptGap] = useState(false);
+  const body = { ...(id ? { nodes: [id] } : { all: true }), accept_gap: acceptGap };
+  return html`<${Action} needs="POST /cluster/reboot" label=${id ? "Reboot" : "Reboot all"} kind="danger" title=${id ? `Reboot ${id}?` : "Reboot all machines, one at a time?"}
+    about="A node is drained, rebooted and activated again. Nothing begins if that would lose the quorum or stop an app."
+    command=${["node", "reboot", id ?? "--all", ...(acceptGap ? ["--accept-gap"] : [])]}
+    opened=${() => setAcceptGap(false)} run=${() => post("/cluster/reboot", body)} done="Reboot started">
+    <${Check} label="Accept a gap" value=${acceptGap} set=${setAcceptGap}
+      hint="Reboot even if apps, floating addresses or the quorum stop while a machine is down." />
+  <//>`;
+}
+
+/** The reboot that is under way, or the last one if it has failed. @param {{id?: string}} props `id`: only if it includes this node */
+export function RebootProgress({ id }) {
+  const run = useLive("/cluster/reboot", { every: 5 }).data?.reboot;
+  if (!run || !["running", "failed"].includes(run.status) || (id && !run.nodes.includes(id))) return null;
+  const running = run.status === "running";
+  const about = run.cancelling
+    ? `The reboot already ends when ${run.node_id} is back. Ending it now leaves that node drained.`
+    : "No further machine is rebooted. A machine that is already down is awaited and activated.";
+  const cancel = html`<${Action} needs="POST /cluster/reboot/cancel" label="End reboot" about=${about}
+    command=${["node", "reboot", "--cancel"]} run=${() => post("/cluster/reboot/cancel")} />`;
+  return html`<${Panel} title="Reboot" kind="rollout" actions=${running && cancel}>
+    <progress max=${run.nodes.length} value=${run.rebooted.length} aria-label="Rebooted machines"></progress>
+    <p>${run.rebooted.length} of ${run.nodes.length} machines rebooted.</p>
+    <ul class="rows">
+      <li>
+        <span>${run.node_id}</span><${Status} of=${running ? run.stage : run.status} tone=${running ? "busy" : "bad"} />
+        <span class="grow faint">${prose(run.message)}</span>${!running && html`<${Ago} at=${run.ended_at} />`}
+      </li>
+    </ul>
+  <//>`;
+}

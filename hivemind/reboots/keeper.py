@@ -1,0 +1,136 @@
+"""Drives the run of reboots while this node leads, and checks orders beforehand."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+
+import structlog
+import trio
+
+from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
+from consensus.commands import AnyCommand, DelayReboot, ResolveAlert
+from consensus.log.errors import ConsensusError
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.node import NodeStatus
+from consensus.model.reboot import RebootRun
+from consensus.outcomes import Refusal
+from consensus.queries.reboots import find_reboot, find_running_reboot
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from hivemind.reboots.gaps import list_gaps
+from hivemind.reboots.machine import MACHINE_STATUS, REBOOT, MachineStatus
+from hivemind.reboots.stages import Observation, SendOrder, decide, explain_unable
+from hivemind.reboots.survey import ask_nodes, survey_addresses
+from runtime.container_access import GatewayError
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+_LOOK_AGAIN_S = 1.0
+_NEW_LEADER_S = 60.0
+"""How long a new leader lets no stage time out. A lone node leads a moment before it is ready again."""
+
+
+class RebootKeeper:
+    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+
+    def __init__(
+        self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
+    ) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._raft = raft
+        self._nodes = nodes
+        self._wall_s = wall_s
+        nodes.serve(CHECK_REBOOT, self._check)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(self._raft, lambda _term: self._lead())
+
+    async def _check(self, node_ids: list[str]) -> RebootObstacles:
+        state, voters = self._fsm.state, self._raft.voters
+        ready = {node.id for node in state.nodes.values() if node.status is NodeStatus.READY}
+        machines = await ask_nodes(self._nodes, ready & {*node_ids, *voters}, MACHINE_STATUS)
+        up, addresses = _list_up(state, voters, machines), await survey_addresses(self._nodes, state)
+        found = RebootObstacles([], [])
+        if (running := find_running_reboot(state)) is not None:
+            found.problems.append(f"the reboot of node {running.step.node_id} is under way")
+        for node_id in node_ids:
+            if node_id not in state.nodes:
+                found.problems.append(f"{node_id}: the node has left the cluster")
+                continue
+            if problem := explain_unable(state.nodes[node_id], machines.get(node_id)):
+                found.problems.append(f"{node_id}: {problem}")
+            found.gaps.extend(f"{node_id}: {gap}" for gap in list_gaps(state, node_id, voters, up, addresses))
+            await trio.lowlevel.checkpoint()
+        return found
+
+    async def _lead(self) -> None:
+        led_since_s = trio.current_time()
+        while True:
+            state, index = self._fsm.state, self._fsm.watch.index
+            if (run := find_running_reboot(state)) is not None:
+                is_settled = trio.current_time() - led_since_s >= min(_NEW_LEADER_S, run.timeout_s)
+                await self._drive(run, may_time_out=is_settled)
+            elif state.reboots and (alert_id := _find_obsolete_alert(state)):
+                await self._propose(ResolveAlert(alert_id))
+            else:
+                await self._fsm.watch.wait_past(index)
+                continue
+            await trio.sleep(_LOOK_AGAIN_S)
+
+    async def _drive(self, run: RebootRun, *, may_time_out: bool) -> None:
+        step, voters = run.step, self._raft.voters
+        asked = {step.node_id, *voters}
+        machines = await ask_nodes(self._nodes, asked, MACHINE_STATUS)
+        addresses = {} if step.stage == "rebooting" else await survey_addresses(self._nodes, self._fsm.state)
+        state, leader_id = self._fsm.state, self._nodes.node_id
+        if find_running_reboot(state) != run or self._raft.voters != voters:
+            return
+        seen = Observation(
+            leader_id=leader_id,
+            voters=voters,
+            up=frozenset(
+                each for each in _list_up(state, voters, machines) if each == leader_id or self._raft.caught_up(each)
+            ),
+            machine=machines.get(step.node_id),
+            addresses=addresses,
+            is_overdue=may_time_out and self._wall_s() - step.since_s > run.timeout_s,
+        )
+        decision = decide(state, run, seen)
+        if isinstance(decision, SendOrder):
+            try:
+                await self._nodes.call(step.node_id, REBOOT, run.id)
+            except GatewayError as error:
+                log.warning("reboot_not_ordered", node=step.node_id, reason=str(error))
+        elif not isinstance(decision, DelayReboot) or decision.message != run.message:
+            await self._propose(decision)
+
+    async def _propose(self, command: AnyCommand) -> None:
+        """The caller looks at the state again, whatever the outcome."""
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            log.info("reboot_step_failed", command=type(command).__name__, reason=str(error))
+            return
+        if isinstance(outcome, Refusal):
+            log.info("reboot_step_refused", command=type(command).__name__, reason=outcome.message)
+
+
+def _list_up(state: State, voters: Collection[str], machines: Mapping[str, MachineStatus]) -> frozenset[str]:
+    """Return the ready nodes, without voters that have not answered: the state learns of a loss seconds later."""
+    ready = (node.id for node in state.nodes.values() if node.status is NodeStatus.READY)
+    return frozenset(node_id for node_id in ready if node_id in machines or node_id not in voters)
+
+
+def _find_obsolete_alert(state: State) -> str:
+    """Return the id of the alert about a node that was left drained, once it is active again or removed; else ""."""
+    run, alert = find_reboot(state), state.alerts.get(AlertKind.REBOOT_FAILED.id_of())
+    if run is None or alert is None or alert.severity is not Severity.CRITICAL:
+        return ""
+    node = state.nodes.get(run.step.node_id)
+    return alert.id if node is None or (node.status is NodeStatus.READY and not node.draining) else ""

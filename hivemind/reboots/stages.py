@@ -1,0 +1,201 @@
+"""What each stage of a run waits for, and what follows it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from consensus.commands import AdvanceReboot, DelayReboot, EndReboot
+from consensus.commands.reboot import RebootPosition
+from consensus.model.namespace import short
+from consensus.model.node import Node, NodeStatus
+from consensus.model.reboot import RebootRun, RebootStep
+from consensus.queries.drain import count_available, measure_drain_progress
+from consensus.queries.reboots import count_complete_copies
+from consensus.queries.volume_groups import find_group, merge_policies
+from consensus.store.state import State
+from hivemind.orchestrator import global_apps
+from hivemind.reboots.gaps import AddressHolders, can_pass_vote, explain_quorum_loss, list_gaps
+from hivemind.reboots.machine import MachineStatus
+
+_MOST_REASONS = 3
+
+
+class Observation(Struct, frozen=True, kw_only=True):
+    """What the leader has just found out about the node of a step.
+
+    Attributes:
+        up: the nodes that are ready, have the log, and as voters have answered.
+        machine: None if the node does not answer.
+        is_overdue: whether the stage has used up its time.
+    """
+
+    leader_id: str
+    voters: tuple[str, ...]
+    up: frozenset[str]
+    machine: MachineStatus | None
+    addresses: dict[str, AddressHolders] = {}
+    is_overdue: bool = False
+
+
+class SendOrder(Struct, frozen=True):
+    """The machine is to be told to reboot."""
+
+
+Decision = AdvanceReboot | DelayReboot | EndReboot | SendOrder
+
+
+def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
+    """Return the next action for a run that is under way."""
+    step, node = run.step, state.nodes.get(run.step.node_id)
+    position = RebootPosition(run.id, step.node_id, step.stage)
+    if node is None or node.status is NodeStatus.LEFT:
+        return EndReboot(position, "failed", "the node has left the cluster", restores=False)
+    machine = seen.machine
+    is_unordered = machine is not None and machine.boot == step.boot and machine.ordered_by != run.id
+    if not node.draining and (step.stage == "draining" or (step.stage == "rebooting" and is_unordered)):
+        return EndReboot(position, "cancelled", f"a user has ended the drain of node {node.id}", restores=False)
+    if step.stage == "rebooting":
+        return _decide_reboot(run, position, node, seen)
+    if step.stage == "recovering":
+        reasons = [*_list_missing(state, step, node), *_list_awaited_addresses(step, node, seen)]
+    elif problem := explain_unable(node, machine):
+        reasons = [problem]
+    elif step.stage == "checking":
+        reasons = [] if run.accept_gap else list_gaps(state, node.id, seen.voters, seen.up, seen.addresses)
+    else:
+        reasons = [*_list_remaining(state, run, node), *_list_duties(state, run, node, seen)]
+    if reasons:
+        return _wait(run, position, seen, _join(reasons))
+    if step.stage == "checking":
+        fit = tuple(address for address, holders in seen.addresses.items() if node.id in holders.fit)
+        return AdvanceReboot(position, addresses=fit)
+    return AdvanceReboot(position, machine.boot if machine is not None and step.stage == "draining" else "")
+
+
+def explain_unable(node: Node, machine: MachineStatus | None) -> str:
+    """Say why the node cannot be rebooted now, whatever a user accepts; "" if it can."""
+    if node.status is not NodeStatus.READY:
+        return f"the node is {node.status}"
+    if machine is None:
+        return "the node does not answer"
+    return machine.problem and f"the node cannot reboot its machine: {machine.problem}"
+
+
+def _wait(run: RebootRun, position: RebootPosition, seen: Observation, reason: str) -> DelayReboot | EndReboot:
+    if not seen.is_overdue:
+        return DelayReboot(position, reason)
+    return EndReboot(position, "failed", f"after {run.timeout_s:g} s of {position.stage}, {reason}", restores=True)
+
+
+def _join(reasons: list[str]) -> str:
+    reasons = list(dict.fromkeys(reasons))
+    more = len(reasons) - _MOST_REASONS
+    return "; ".join(reasons[:_MOST_REASONS]) + (f"; and {more} more" if more > 0 else "")
+
+
+def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: Observation) -> Decision:
+    machine = seen.machine
+    if machine is None or not machine.boot:
+        reason = "the machine is not back"
+    elif machine.boot != run.step.boot:
+        reason = _explain_unready(node, machine)
+        if not reason:
+            return AdvanceReboot(position)
+    elif machine.ordered_by == run.id:
+        if machine.failure:
+            return EndReboot(position, "failed", machine.failure, restores=True)
+        reason = "the machine has its order, and has not gone down"
+    elif run.cancelling:
+        return EndReboot(position, "cancelled", "a user has cancelled it", restores=True)
+    else:
+        # Under a new leader, the last check may be long ago.
+        loss = "" if run.accept_gap else explain_quorum_loss(node.id, seen.voters, seen.up)
+        reason = explain_unable(node, machine) or loss
+        if not reason and not seen.is_overdue:
+            return SendOrder()
+        return _wait(run, position, seen, reason or "the node has not accepted its order")
+    if not seen.is_overdue:
+        return DelayReboot(position, reason)
+    advice = f"The node stays drained: when it is back, run `hivemind node activate {node.id}`"
+    return EndReboot(position, "failed", f"after {run.timeout_s:g} s, {reason}. {advice}", restores=False)
+
+
+def _explain_unready(node: Node, machine: MachineStatus) -> str:
+    """After a quick reboot, the state may still describe the daemon from before."""
+    if node.status is not NodeStatus.READY or node.boot_id != machine.daemon:
+        return "the machine is back, and its node is not ready"
+    if node.obstacle is not None:
+        return f"the machine is back, and cannot start containers ({node.obstacle.message})"
+    if node.filters_packets and node.overlay is None:
+        return "the machine is back, and has not joined the overlay"
+    return ""
+
+
+def _list_remaining(state: State, run: RebootRun, node: Node) -> Iterator[str]:
+    """Yield what the drain has yet to move."""
+    progress = measure_drain_progress(state, node)
+    remaining = [] if progress is None else progress.remaining
+    # The further replicas of an app wait for their turn behind the one that is blocked.
+    blocked_apps = {each.app for each in remaining if each.blocked and not each.volume}
+    # A successor that waits for room or for its predecessor's end will get its node.
+    blocked_apps = {app for app in blocked_apps if not any(task.wait for task in state.list_app_tasks(app))}
+    for each in remaining:
+        task = state.tasks.get(each.task_id)
+        is_leaving = task is not None and (not task.wanted or bool(task.run))
+        is_stuck = each.blocked if each.volume else each.pinned or each.app in blocked_apps
+        if run.accept_gap and is_stuck and not is_leaving:
+            continue
+        # The successor of a broken replica may never be healthy, and the replica answers no requests.
+        if task is not None and not (is_leaving or task.serving or each.volume or each.pinned):
+            continue
+        yield each.message if each.volume or task is None else f"container {task.name}: {each.message}"
+
+
+def _list_duties(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
+    """Yield what the node has yet to hand over beside its containers."""
+    for address, holders in seen.addresses.items():
+        if node.id in holders.held and (holders.fit or not run.accept_gap):
+            yield f"the node still holds the floating address {address}"
+    heirs = (state.nodes[voter] for voter in seen.voters if voter != node.id and voter in seen.up)
+    if can_pass_vote(state, node.id, seen.voters, seen.up):
+        yield "the node has not yet given its vote to another"
+    elif seen.leader_id == node.id and any(heir.schedulable for heir in heirs):
+        yield "the node still leads"
+    elif not run.accept_gap and (loss := explain_quorum_loss(node.id, seen.voters, seen.up)):
+        yield loss
+
+
+def _list_awaited_addresses(step: RebootStep, node: Node, seen: Observation) -> Iterator[str]:
+    """The next node hands its addresses over without a gap only if this one is ready for them."""
+    for address in () if node.maintenance else step.addresses:
+        if address in seen.addresses and node.id not in seen.addresses[address].fit:
+            yield f"the node is not ready to hold the floating address {address}"
+
+
+def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
+    """Yield what the cluster had before the drain, still wants, and does not have again."""
+    stale = [
+        task
+        for task in map(state.tasks.get, step.remaining)
+        if task is not None and task.serving and task.status.restart_count == step.remaining[task.id]
+    ]
+    for name, before in step.replicas.items():
+        app = state.apps.get(name)
+        # A node that was out of use before stays so, and does not start again what only it can run.
+        if app is None or (node.maintenance and any(task.lacks_place for task in state.list_app_tasks(name))):
+            continue
+        wanted = before if global_apps.plan(state, [name]) else min(before, app.spec.replicas)
+        serving = count_available(state, app) - sum(task.app == name for task in stale)
+        if serving < wanted:
+            yield f"app {short(name)} has {max(0, serving)} of {wanted} replicas"
+    for volume, before in step.copies.items():
+        group = find_group(state, volume)
+        if group is None or node.maintenance:
+            continue
+        wanted = min(before, merge_policies(state, group.volumes).copies - 1)
+        if group.handover is not None or group.failover is not None:
+            yield f"volume {short(volume)} is moving"
+        elif (complete := count_complete_copies(state, group)) < wanted:
+            yield f"volume {short(volume)} has {complete + 1} of {wanted + 1} copies"

@@ -1,0 +1,54 @@
+"""`hivemind node reboot` on three installed machines, under requests to their floating address.
+
+The machines are pid namespaces, in which `systemctl reboot` ends only the namespace's own first process.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.installed import PASSWORD, open_cluster, pack_checkout
+from tests.e2e.test_cluster_upgrade import DOMAIN, deploy_web, read
+from tests.lab.debian import Machine
+from tests.support.cluster import API_PORT, PROGRAM, clean_environment
+from tests.support.constant_requests import Requests
+
+pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
+
+
+def reboot(server: Machine, home: Path, *arguments: str) -> int:
+    """Run the command outside of the machines, and return its exit code."""
+    login = {"HOME": str(home), "HIVEMIND_USERNAME": "admin", "HIVEMIND_PASSWORD": PASSWORD}
+    command = [*PROGRAM, "node", "reboot", "--server", f"http://{server.address}:{API_PORT}", "--timeout", "3m"]
+    return subprocess.run([*command, *arguments], env=clean_environment() | login, check=False).returncode
+
+
+def test_no_request_fails_while_all_machines_reboot(tmp_path: Path) -> None:
+    with open_cluster(3, pack_checkout(tmp_path), docker=True) as lab:
+        first, address = lab.machine(1), f"{lab.place.network}.50"
+        deploy_web(lab, tmp_path)
+        first.shell(f"hivemind address create {address}")
+
+        urls, began_s = (f"http://{address}:8080/hostname", f"http://{address}/hostname"), time.monotonic()
+        with Requests(*urls, host=DOMAIN, pause_s=0.02) as requests:
+            code = reboot(first, tmp_path, "--all")
+        took_s = time.monotonic() - began_s
+        print(f"{requests.answers.total()} requests answered in {took_s:.0f} s, failed: {requests.problems}")
+        assert code == 0
+        assert [machine.boots for machine in lab.machines] == [2, 2, 2]
+        assert not requests.problems
+        assert len(requests.answers) > 2, "replicas were replaced"
+        assert [(node["status"], node["maintenance"]) for node in read(first, "node ls")["nodes"]] == [
+            ("ready", False)
+        ] * 3
+
+        write = "sh -c 'echo started >> /data/starts; exec sleep 3600'"
+        first.shell(f"hivemind run --name db --stop-grace-period 1s -v data:/data busybox:local {write}")
+        home = next(machine for machine in lab.machines if machine.shell("docker ps -q --filter name=db-"))
+        assert (reboot(first, tmp_path, home.name), home.boots) == (7, 2)
+        assert (reboot(first, tmp_path, home.name, "--accept-gap"), home.boots) == (0, 3)
+        assert home.shell("docker exec $(docker ps -q --filter name=db-) cat /data/starts").split() == ["started"] * 2

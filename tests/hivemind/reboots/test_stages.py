@@ -1,0 +1,166 @@
+"""The checks before a reboot and its stages, on a replicated state without daemons."""
+
+from itertools import combinations
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.commands.reboot import RebootPosition
+from consensus.model.address import FloatingAddress
+from consensus.outcomes import Refusal
+from consensus.queries.reboots import find_reboot
+from hivemind.reboots import gaps
+from hivemind.reboots.machine import MachineStatus
+from hivemind.reboots.stages import Observation, SendOrder, decide
+from hivemind.reboots.survey import survey_addresses
+from runtime.addresses.services import AddressStatus
+from runtime.container_access import NodeUnreachable
+from tests.consensus.making import running
+from tests.hivemind.orchestrator.test_volume_drains import drain
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+
+ALL = ("n1", "n2", "n3")
+ADDRESS = "192.0.2.50"
+
+
+def look(cluster, *, boot="first", ordered_by="", **changes):
+    """Return the leader's decision about n1."""
+    machine = MachineStatus(boot=boot, daemon=cluster.state.nodes["n1"].boot_id, ordered_by=ordered_by)
+    seen = Observation(leader_id="n2", voters=ALL, up=frozenset(ALL), machine=machine)
+    return decide(cluster.state, find_reboot(cluster.state), replace(seen, **changes))
+
+
+def advance(cluster, **seen):
+    decision = look(cluster, **seen)
+    assert isinstance(decision, c.AdvanceReboot), decision
+    cluster.accepted(decision)
+
+
+def begin(cluster, *, accept_gap=False):
+    cluster.accepted(c.BeginReboot(("n1", "n2"), accept_gap, 60.0))
+    advance(cluster)
+    return cluster
+
+
+def list_gaps(state, node_id, voters, up):
+    return gaps.list_gaps(state, node_id, voters, up, {})
+
+
+def test_the_quorum_is_a_gap_exactly_if_the_other_voters_that_are_up_are_no_majority():
+    state = Cluster().state
+    for voters in (ALL, (*ALL, "n4"), (*ALL, "n4", "n5")):
+        for count in range(len(voters)):
+            for others in combinations(voters[1:], count):
+                found = list_gaps(state, "n1", voters, {"n1", *others})
+                assert bool(found) == (2 * count <= len(voters)), (voters, others)
+    assert list_gaps(state, "n1", ["n2"], {"n1"}) == []
+    assert list_gaps(state, "n1", ["n1"], {"n1", "n2"}) == [], "the drain passes the vote on"
+    assert list_gaps(state, "n1", ["n1"], {"n1"})
+
+
+def test_data_is_a_gap_unless_a_complete_copy_can_take_over():
+    assert list_gaps(make_copied().state, "n1", ALL, ALL) == []
+
+    lone = Cluster()
+    lone.create(pooled=True)
+    lone.deploy()
+    (gap,) = list_gaps(lone.state, "n1", ALL, ALL)
+    assert gap.startswith("app db would stop: its volume data has no copy")
+    assert list_gaps(lone.state, "n2", ALL, ALL) == []
+
+    assert "min_available" in list_gaps(make_copied(app={"min_available": 1}).state, "n1", ALL, ALL)[0]
+
+    crowded = make_copied(app={"cpu": 4})
+    crowded.deploy("big", volumes=(), replicas=2, cpu=4)
+    assert "no other node can take its volume data" in list_gaps(crowded.state, "n1", ALL, ALL)[0]
+    assert "app big would have only 1 of 2 replicas" in list_gaps(crowded.state, "n2", ALL, ALL)[0]
+
+
+def place_address(*, held, fit):
+    return {ADDRESS: gaps.AddressHolders(set(held.split()), set(fit.split()))}
+
+
+def test_an_address_that_no_other_node_can_take_is_a_gap():
+    cluster, alone = Cluster(), place_address(held="n1", fit="n1")
+    assert [bool(gaps.list_gaps(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [True, False, False]
+    begin(cluster, accept_gap=True)
+    assert ADDRESS in look(cluster, addresses=place_address(held="n1", fit="n2")).message
+    advance(cluster, addresses=place_address(held="n1", fit=""))
+
+
+def test_an_address_leaves_before_the_reboot_and_may_return_before_the_next():
+    cluster = Cluster()
+    cluster.accepted(c.BeginReboot(("n1", "n2"), False, 60.0))
+    advance(cluster, addresses=place_address(held="n1", fit="n1 n2"))
+    assert "still holds" in look(cluster, addresses=place_address(held="n1", fit="")).message
+    advance(cluster, addresses=place_address(held="n2", fit="n2"))
+    advance(cluster, boot="second")
+    assert "not ready to hold" in look(cluster, addresses=place_address(held="n2", fit="n2")).message
+    advance(cluster, addresses=place_address(held="n2", fit="n1 n2"))
+
+
+async def test_a_silent_node_may_hold_an_address_and_one_with_a_problem_cannot_take_it():
+    class Nodes:
+        async def call(self, node_id, service, request):
+            if node_id == "n1":
+                raise NodeUnreachable("no answer")
+            return {ADDRESS: AddressStatus(problem="its link is down" if node_id == "n2" else "")}
+
+    cluster = Cluster()
+    cluster.accepted(c.CreateAddress(FloatingAddress(address=ADDRESS, created_at_s=1.0)))
+    assert await survey_addresses(Nodes(), cluster.state) == place_address(held="n1", fit="n3")
+
+
+@pytest.mark.parametrize("accept_gap", [False, True])
+def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_copy_is_whole(accept_gap):
+    cluster = begin(make_copied(), accept_gap=accept_gap)
+    drain(cluster)
+    assert "volume data moves to node n2" in look(cluster).message
+    cluster.hand_over()
+    assert look(cluster, leader_id="n1").message == "the node still leads"
+    advance(cluster)
+    assert look(cluster) == SendOrder()
+    assert isinstance(look(cluster, ordered_by=find_reboot(cluster.state).id), c.DelayReboot)
+    assert look(cluster, machine=None).message == "the machine is not back"
+    advance(cluster, boot="second")
+    assert not cluster.state.nodes["n1"].maintenance
+    assert look(cluster).message == "volume data has 1 of 2 copies"
+    cluster.complete()
+    advance(cluster, boot="second")
+    assert find_reboot(cluster.state).step.node_id == "n2"
+
+
+def test_a_quorum_that_is_lost_after_the_check_holds_the_order_back():
+    cluster, up = begin(Cluster()), frozenset({"n1", "n2"})
+    assert "quorum" in look(cluster, up=up).message
+    advance(cluster)
+    assert "quorum" in look(cluster, up=up).message
+    cluster.accepted(look(cluster, up=up, is_overdue=True))
+    assert (find_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("failed", False)
+
+
+def test_a_status_from_before_the_reboot_does_not_count_as_recovered():
+    cluster = Cluster()
+    cluster.create(pooled=True)
+    cluster.deploy()
+    begin(cluster, accept_gap=True)
+    advance(cluster)
+    advance(cluster, boot="second")
+    assert look(cluster).message == "app db has 0 of 1 replicas"
+    cluster.report(running(restart_count=1), cluster.tasks("db")[0].id)
+    advance(cluster)
+
+
+@pytest.mark.parametrize("stages", [0, 1])
+@pytest.mark.parametrize("order", [c.CancelReboot(), c.SetMaintenance(node_id="n1", enable=False, drain=False)])
+def test_no_order_follows_a_cancel_or_an_activation(stages, order):
+    cluster = begin(Cluster())
+    for _ in range(stages):
+        advance(cluster)
+    run = find_reboot(cluster.state)
+    cluster.accepted(order)
+    if find_reboot(cluster.state).status == "running":
+        cluster.accepted(look(cluster))
+    assert (find_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("cancelled", False)
+    assert isinstance(cluster(c.AdvanceReboot(RebootPosition(run.id, "n1", run.step.stage))), Refusal)
