@@ -114,6 +114,37 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
         restart_on_the_same_data(cluster, data, kept)
 
 
+@pytest.mark.soak
+def test_the_last_release_runs_on_what_a_trial_has_written(tmp_path: Path) -> None:
+    """The only node leads during its trial, so the new version writes log entries, snapshots, and files of replicas."""
+    program = released_program(tmp_path / "released", RELEASES[3])
+    before, during, after = Sleeper("before"), Sleeper("during"), Sleeper("after")
+    with Cluster(
+        data_dir=tmp_path / "c", nodes=1, options=["--preset", "local"], program=program, executed=True
+    ) as one:
+        node, released = one.node(1), one.node(1).argv
+        deploy(one, 1, before.body(1, volumes=[{"name": "old", "mount_path": "/data"}]))
+        assert node.sigterm() == 0
+        node.argv = [sys.executable, "-m", "tests.support.trial_daemon", *released[len(program) :]]
+        node.start()
+        wait_all_voting(one)
+        volumes, ports = [{"name": "new", "mount_path": "/data"}], [{"container_port": 80}]
+        deploy(one, 1, during.body(1, volumes=volumes, ports=ports))
+        with one.client(1, timeout_s=30) as client:
+            for number in range(220):
+                create_secret(client, 201, f"s{number}")
+        wait_until(lambda: list((node.data_dir / "raft").rglob("*snapshot*")), 60, "a snapshot")
+        began = running(before, during)
+        assert (len(began), level(one, 1), node.sigterm()) == (2, 3, 0)
+        node.argv = released
+        node.start()
+        wait_all_voting(one)
+        deploy(one, 1, after.body(1))
+        assert running(before, during) == began
+        with one.client(1, timeout_s=30) as client:
+            assert "exists" in create_secret(client, 409, "s219")
+
+
 def restart_on_the_same_data(cluster: Cluster, app: Sleeper, directory: Path) -> None:
     """The volume `kept` of the released version has got an identity, and is neither copied nor created again."""
     with cluster.client(1, timeout_s=30) as client:
@@ -140,8 +171,8 @@ def compare_replicas(cluster: Cluster, folder: Path) -> None:
     assert len(wait_until(fingerprints, 60, "all nodes at one index") or ()) == 1
 
 
-def create_secret(client: httpx2.Client, status: int) -> str:
-    answer = client.post("/api/security/secrets/create", json={"name": "token", "value": "x"})
+def create_secret(client: httpx2.Client, status: int, name: str = "token") -> str:
+    answer = client.post("/api/security/secrets/create", json={"name": name, "value": "x"})
     assert answer.status_code == status, answer.text
     return answer.text
 
