@@ -9,7 +9,7 @@ exception_groups.py  the first error of a group
 node/           puts the parts of a node together, and runs them
 machine/        the systemd unit, and the checks of `hivemind doctor`
 reboots/        reboots machines one at a time
-installation/   gives the program to new machines
+installation/   gives the program to other machines, and replaces it by another
 upgrade/        upgrades all nodes to the program of one
 lifecycle/      founding, joining, leaving, removal
 recovery/       backups and stopped nodes

@@ -156,6 +156,6 @@ def _files(library: Distribution) -> Iterator[tuple[str, Path]]:
 
 if __name__ == "__main__":
     if sys.argv[1:] == ["--digest"]:
-        print(compute_digest())
+        sys.stdout.write(f"{compute_digest()}\n")
     else:
         pack(sys.stdout.buffer)

@@ -20,6 +20,7 @@ MAY_SLEEP = (
     "runtime/volumes/pool/loop.py",
     "consensus/raft/durable_file.py",
     "hivemind/client/plain.py",
+    "hivemind/installation/watcher.py",
     "hivemind/machine/service.py",
 )
 """In a worker thread, to give the interpreter back to the loop between the pieces of a snapshot; and in commands."""
