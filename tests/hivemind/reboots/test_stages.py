@@ -21,7 +21,7 @@ from tests.hivemind.orchestrator.test_volume_drains import drain
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 
 ALL = ("n1", "n2", "n3")
-ADDRESS = "192.0.2.50"
+ADDRESS = "203.0.113.50"
 
 
 def look(cluster, *, boot="first", ordered_by="", **changes):

@@ -8,6 +8,9 @@ import { Check } from "./form.js";
 import { Panel } from "./page.js";
 import { Ago, prose, Status } from "./state.js";
 
+/** The alert outlasts it. */
+const FAILURE_SHOWN_MS = 3600 * 1000;
+
 /** @param {{id?: string}} props `id`: the node; without it, all nodes */
 export function Reboot({ id }) {
   const [acceptGap, setAcceptGap] = useState(false);
@@ -21,11 +24,12 @@ export function Reboot({ id }) {
   <//>`;
 }
 
-/** The reboot that is under way, or the last one if it has failed. @param {{id?: string}} props `id`: only if it includes this node */
+/** The reboot that is under way, or one that has just failed. @param {{id?: string}} props `id`: only if it includes this node */
 export function RebootProgress({ id }) {
   const run = useLive("/cluster/reboot", { every: 5 }).data?.reboot;
-  if (!run || !["running", "failed"].includes(run.status) || (id && !run.nodes.includes(id))) return null;
+  if (!run || (id && !run.nodes.includes(id))) return null;
   const running = run.status === "running";
+  if (!running && !(run.status === "failed" && Date.now() - Date.parse(run.ended_at) < FAILURE_SHOWN_MS)) return null;
   const about = run.cancelling
     ? `The reboot already ends when ${run.node_id} is back. Ending it now leaves that node drained.`
     : "No further machine is rebooted. A machine that is already down is awaited and activated.";

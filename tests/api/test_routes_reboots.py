@@ -1,0 +1,59 @@
+"""Reboots over the API. The checks of the nodes are fakes, and no part drives the run."""
+
+import pytest
+
+from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
+from api.interfaces.upgrade import READ_UPGRADE, LastUpgrade, Upgrade, UpgradeStatus
+from consensus.commands import DelayReboot
+from consensus.commands.reboot import RebootPosition
+from consensus.log.features import LEVEL
+from tests.api.conftest import World
+from tests.api.test_delegation import make_key
+
+PATH = "/cluster/reboot"
+
+
+@pytest.fixture
+async def world():
+    world = World()
+    await world.found(feature_level=LEVEL)
+    await world.add_node("node-2")
+    return world
+
+
+def answer(world, service, value):
+    async def handle(node_id, request):
+        return value
+
+    world.deps.nodes.handlers[service] = handle
+
+
+async def test_no_reboot_begins_during_an_upgrade(admin, world):
+    about = {"id": "1", "source": "node-1", "version": "1", "digest": "d", "started_at": "now", "nodes": []}
+    answer(world, READ_UPGRADE, LastUpgrade(Upgrade(status=UpgradeStatus.RUNNING, **about)))
+    status, error = await admin.send("POST", PATH, {"all": True, "accept_gap": True})
+    assert (status, "an upgrade of the cluster is under way" in error["message"]) == (409, True)
+    assert await admin.get(PATH) == {"reboot": None}
+
+
+async def test_only_who_may_read_all_containers_learns_the_names_of_apps(admin, world):
+    role = {"name": "janitor", "permissions": [{"verb": "*", "resource": "nodes"}]}
+    assert (await admin.send("POST", "/roles", role))[0] == 201
+    key, _ = await make_key(world, admin, "reboots", role="janitor")
+    answer(world, CHECK_REBOOT, RebootObstacles([], ["node-1: app hidden would stop"]))
+    for client, sees in ((admin, True), (key, False)):
+        status, error = await client.send("POST", PATH, {"all": True})
+        assert (status, "hidden" in error["message"]) == (409, sees)
+
+    status, plan = await key.send("POST", PATH, {"all": True, "accept_gap": True})
+    assert (status, plan["nodes"], "hidden" in str(plan)) == (200, ["node-2", "node-1"], False)
+    run = (await admin.get(PATH))["reboot"]
+    await world.propose(DelayReboot(RebootPosition(run["id"], "node-2", "checking"), "app hidden would stop"))
+    assert ["hidden" in str(await client.get(PATH)) for client in (admin, key)] == [True, False]
+    assert (await admin.send("POST", PATH, {"all": True, "accept_gap": True}))[0] == 409
+
+
+async def test_an_operator_reboots_nothing(admin, world):
+    key, _ = await make_key(world, admin, "operator", role="operator")
+    assert (await key.send("POST", PATH, {"all": True}))[0] == 403
+    assert (await key.send("POST", f"{PATH}/cancel"))[0] == 403
