@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, Protocol
 
 from api.interfaces.cloud_instance import CloudNetwork, FoundInstances, OfferedTypes, SshKey
+from consensus.model.address import FloatingAddress
 from consensus.model.cloud_machine import MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 
@@ -16,6 +17,10 @@ class CloudGateway(Protocol):
 
     async def check(self, provider: CloudProvider) -> None:
         """Return if the provider accepts the credentials and the region."""
+        ...
+
+    async def check_address(self, row: FloatingAddress) -> None:
+        """Return if the provider has the address, no machine outside the cluster uses it, and a node can take it."""
         ...
 
     async def instances(self, provider: str = "") -> FoundInstances:

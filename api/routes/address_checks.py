@@ -37,8 +37,8 @@ async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[
         labels = ", ".join(f"{key}={value}" for key, value in row.node_selector.items())
         raise InvalidRequest(f"node_selector: expected labels that a node has, but none has {labels[:200]}")
     if row.provider is not None:
-        raise InvalidRequest("provider: expected none, because the cluster cannot move a provider's address")
-    reasons = await _probe_lan(deps, state, row, candidates)
+        await deps.cloud.check_address(row)
+    reasons = {} if row.provider is not None else await _probe_lan(deps, state, row, candidates)
     warnings = [f"some nodes cannot hold the address now: {_join_reasons(reasons)}"] if reasons else []
     if len(able := [each for each in candidates if each not in reasons]) == 1:
         warnings.append(f"only {able[0]} can hold the address, so it does not survive that node")

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.address import FloatingAddress
+from consensus.model.alert import AlertKind
 from consensus.model.node import Node, NodeStatus, name_nodes
 from consensus.queries.addresses import is_willing, list_candidates
 from consensus.store.state import State
@@ -103,6 +104,8 @@ def make_address_item(
     status, message = _summarise(row, holders, candidates, silent=[each for each in possible if each not in answers])
     if row.wanted_at not in (None, row.assigned_to) and not row.suspended:
         message = f"moving to {row.wanted_at} at provider {row.provider}"
+    if (alert := state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(row.address))) is not None:
+        message = alert.message.removeprefix(f"floating address {row.address}: ")
     return FloatingAddressItem(
         address=row.address,
         status=status,

@@ -185,11 +185,11 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True):
-    """A container that is still on a node that is drained, or a volume with copies that no container there mounts.
+    """What is still on a drained node: a container, an unmounted volume with copies, or a provider's floating address.
 
     Attributes:
-        id: of the container, or the name of the volume.
-        app: empty for a volume.
+        id: of the container, the name of the volume, or the address.
+        app: empty for a volume or an address.
         volume: the volume with copies that it is, or whose move it waits for; else empty.
         message: what it waits for.
         blocked: whether it will not move by itself.
@@ -223,7 +223,9 @@ def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
     if progress is None:
         return None
     remaining = [
-        DrainRemaining(one.task_id or one.volume, one.app, one.message, one.blocked, one.pinned, one.volume)
+        DrainRemaining(
+            one.task_id or one.volume or one.address, one.app, one.message, one.blocked, one.pinned, one.volume
+        )
         for one in progress.remaining
         if reach.holds(find_namespace(state, "tasks" if one.task_id else "volumes", one.task_id or one.volume))
     ]

@@ -34,6 +34,7 @@ class AlertKind(enum.StrEnum):
     PIPELINE_FAILED = "pipeline-failed"
     MACHINE_FAILED = "machine-failed"
     NODE_POOL = "node-pool"
+    ADDRESS_STUCK = "address-stuck"
     OVERLAY_EXHAUSTED_IPV6 = "overlay-exhausted-ipv6"
     DOMAINS_CLOSED = "domains-closed"
     CERTIFICATE_PROBLEM = "certificate-problem"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.address import PROVIDER_TYPES, FloatingAddress
 from consensus.model.network import Network, in_ranges
-from consensus.model.node import Node, NodeStatus
+from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.outcomes import Refusal, conflict, invalid
 from consensus.store.state import State
 
@@ -20,6 +20,20 @@ def list_candidates(state: State, address: FloatingAddress) -> list[Node]:
 def is_willing(node: Node) -> bool:
     """Return whether the node should hold addresses while another candidate could."""
     return not (node.draining or node.maintenance or node.status is NodeStatus.LEFT)
+
+
+def list_departing(state: State, node_id: str) -> list[FloatingAddress]:
+    """Return the addresses that a provider routes to the node, and for which a willing candidate is ready."""
+    return [
+        row
+        for _, row in sorted(state.addresses.items())
+        if row.assigned_to == node_id
+        if any(node.id != node_id and _is_relief(node) for node in list_candidates(state, row))
+    ]
+
+
+def _is_relief(node: Node) -> bool:
+    return node.status is NodeStatus.READY and is_willing(node) and not node.condition(ConditionKind.DOMAINS_CLOSED)
 
 
 def check_new_address(state: State, row: FloatingAddress) -> Refusal | None:

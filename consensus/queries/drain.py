@@ -6,9 +6,12 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
+from consensus.model.address import FloatingAddress
+from consensus.model.alert import AlertKind
 from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.task import Task, TaskState
+from consensus.queries.addresses import list_departing
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.volume_moves import explain_move, find_carrying_group, list_holds
@@ -21,7 +24,7 @@ class Remaining(Struct, frozen=True):
     action, and `pinned` that its data on the node is the cause, which no other node can remove.
 
     `volume` is the volume with copies whose move it waits for. One that no task on the node mounts has an entry of its
-    own, without task and app.
+    own, without task and app. So has a floating `address` that a provider still routes to the node.
     """
 
     task_id: str
@@ -30,6 +33,7 @@ class Remaining(Struct, frozen=True):
     blocked: bool = False
     pinned: bool = False
     volume: str = ""
+    address: str = ""
 
 
 class DrainProgress(Struct, frozen=True):
@@ -51,6 +55,7 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
         for hold in list_holds(state, node.id)
         if hold.volume not in mounted
     ]
+    remaining += [_explain_address(state, row) for row in list_departing(state, node.id)]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
 
@@ -102,6 +107,12 @@ def _stays_for_data(state: State, app: App, task: Task) -> bool:
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
         return False
     return task.status.state is TaskState.RUNNING and count_available(state, app) <= app.spec.least_available
+
+
+def _explain_address(state: State, row: FloatingAddress) -> Remaining:
+    alert = state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(row.address))
+    message = f"floating address {row.address} is moving" if alert is None else alert.message
+    return Remaining("", "", message, blocked=alert is not None, address=row.address)
 
 
 def _explain_remaining(state: State, task: Task) -> Remaining:

@@ -3,6 +3,7 @@
 machines.py      the leader's part: a task for each machine, from the request until it is deleted
 failures.py      alerts about machines that were not created, never joined or are not deleted, and their causes
 pools/           as many machines as containers need
+addresses/       floating addresses that the leader moves at the provider
 user_data.py     what a new machine executes at its first boot
 progress.py      how it reports to a node, and finds its address
 gateway.py       asks providers for the API, always on the leader

@@ -18,6 +18,7 @@ import trio
 from msgspec import Struct
 
 from api.interfaces.cloud_instance import (
+    CloudMissing,
     CloudNetwork,
     CloudRefusal,
     Instance,
@@ -27,6 +28,7 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
+from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, Order
 from hivemind.cloud.requests import Api, Authorise, Fault
 
@@ -117,7 +119,7 @@ def endpoint(provider: CloudProvider, service: str, region: str) -> str:
 
 
 class Ec2:
-    """A Driver."""
+    """A Driver and an AddressDriver."""
 
     def __init__(self, provider: CloudProvider, api: Api) -> None:
         self._region = provider.region
@@ -189,6 +191,29 @@ class Ec2:
             for page in pages
             for subnet in page.iterfind(".//subnetSet/item")
         ]
+
+    async def find_address(self, address: str) -> ProviderAddress:
+        if ":" in address:
+            raise CloudMissing(f"expected an IPv4 address, since AWS has no Elastic IPs for IPv6, got {address}")
+        item = (await self._ask("DescribeAddresses", _filters({"public-ip": [address]}))).find(".//addressesSet/item")
+        if item is None:
+            raise CloudMissing(f"the account at AWS has no Elastic IP {address} in {self._region}; allocate one first")
+        host_id = _text(item, "instanceId") or _text(item, "networkInterfaceId")
+        return ProviderAddress(id=_text(item, "allocationId"), address=address, host_id=host_id, is_exclusive=True)
+
+    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+        answer = await self._ask("DescribeAddresses", {})
+        elastic = {
+            (_text(item, "networkInterfaceId"), _text(item, "privateIpAddress")): _text(item, "publicIp")
+            for item in answer.iterfind(".//addressesSet/item")
+        }
+        asked = {"MaxResults": "1000", **_filters({"instance-state-name": [*_STATES]})}
+        pages = await self._pages("DescribeInstances", asked)
+        return [_make_host(item, address, elastic) for page in pages for item in page.iterfind(".//instancesSet/item")]
+
+    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+        asked = {"AllocationId": address.id, "NetworkInterfaceId": host.interface_id, "AllowReassociation": "true"}
+        await self._ask("AssociateAddress", asked)
 
     # -- requests
 
@@ -322,6 +347,29 @@ class Ec2:
             operation=tags.pop(OPERATION_TAG, ""),
             tags=tags,
         )
+
+
+def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[str, str], str]) -> Host:
+    """`elastic`: the account's Elastic IPs, by their interface and private address."""
+    interfaces = item.findall("networkInterfaceSet/item")
+    primary = next((each for each in interfaces if _text(each, "attachment/deviceIndex") == "0"), Element("none"))
+    interface_id, public = _text(primary, "networkInterfaceId"), _text(item, "ipAddress")
+    obstacle = "" if interface_id else "its instance has no network interface"
+    if (other := elastic.get((interface_id, _text(primary, "privateIpAddress")), address.address)) != address.address:
+        obstacle = obstacle or f"its instance has the Elastic IP {other}, which it would lose"
+    own = "" if public == address.address else public
+    return Host(
+        id=_text(item, "instanceId"),
+        name=_tags(item).get("Name", ""),
+        is_stopped=_text(item, "instanceState/name") == "stopped",
+        public=(own,) if own else (),
+        private=tuple(_text(each, "privateIpAddress") for each in interfaces),
+        macs=tuple(_text(each, "macAddress").lower() for each in interfaces),
+        interface_id=interface_id,
+        delivered_to=_text(primary, "privateIpAddress"),
+        displaced=own,
+        obstacle=obstacle,
+    )
 
 
 def _pack(user_data: str) -> str:

@@ -5,16 +5,19 @@ https://docs.digitalocean.com/reference/api/
 
 from __future__ import annotations
 
+import ipaddress
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 from urllib.parse import quote
 
 import httpx2
 import structlog
+import trio
 
 from api.interfaces.cloud_instance import (
+    CloudMissing,
     CloudNetwork,
     CloudRefusal,
     Instance,
@@ -24,6 +27,7 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
+from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, Order
 from hivemind.cloud.requests import Api, Fault, json_of
 
@@ -38,12 +42,14 @@ def fault(answer: httpx2.Response) -> Fault:
     reset = answer.headers.get("ratelimit-reset", "")
     return Fault(
         f"{error.get('message', answer.text)} ({error.get('id', answer.status_code)})",
+        # A droplet or an address takes one action at a time.
+        throttled=answer.status_code == 422 and "pending event" in answer.text,
         pause_s=max(0.0, float(reset) - time.time()) if reset.isdecimal() and answer.status_code == 429 else 0.0,
     )
 
 
 class DigitalOcean:
-    """A Driver. Tags are words there: those with a value are ``key:value``."""
+    """A Driver and an AddressDriver. Tags are words there: those with a value are ``key:value``."""
 
     def __init__(self, provider: CloudProvider, api: Api) -> None:
         self._region = provider.region
@@ -132,6 +138,42 @@ class DigitalOcean:
             if network["region"] == self._region
         ]
 
+    async def find_address(self, address: str) -> ProviderAddress:
+        try:
+            answer = await self._api.json("GET", self._locate(address))
+        except CloudMissing as error:
+            raise CloudMissing(f"the team at DigitalOcean has no reserved IP {address}; reserve one first") from error
+        found = answer["reserved_ipv6" if ":" in address else "reserved_ip"]
+        return ProviderAddress(
+            id=address,
+            address=address,
+            area=found["region_slug"] if ":" in address else found["region"]["slug"],
+            host_id=str((found.get("droplet") or {}).get("id") or ""),
+            is_moving=bool(found.get("locked")),
+            is_exclusive=True,
+        )
+
+    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+        path, key = ("reserved_ipv6", "reserved_ipv6s") if ":" in address.address else ("reserved_ips",) * 2
+        reserved: dict[int, set[str]] = {}
+        for each in await self._all(path, key, {}):
+            reserved.setdefault((each.get("droplet") or {}).get("id", 0), set()).add(_canonical(each["ip"]))
+        droplets = await self._all("droplets", "droplets", {})
+        droplets += await self._all("droplets", "droplets", {"type": "gpus"})
+        return [_make_host(droplet, address, reserved.get(droplet["id"], set())) for droplet in droplets]
+
+    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+        url = f"{self._locate(address.address)}/actions"
+        if ":" in address.address and address.host_id:
+            # DigitalOcean promises a move in one step only for IPv4.
+            await self._api.json("POST", url, body={"type": "unassign"})
+            while (await self.find_address(address.address)).host_id:  # noqa: ASYNC110 - it sends no event
+                await trio.sleep(1.0)
+        await self._api.json("POST", url, body={"type": "assign", "droplet_id": int(host.id)})
+
+    def _locate(self, address: str) -> str:
+        return f"{self._url}/{'reserved_ipv6' if ':' in address else 'reserved_ips'}/{address}"
+
     async def _find_image(self, order: Order) -> Any:
         """Return the order's image, or the region's newest Debian. All types have x86-64 processors."""
         if order.image:
@@ -155,7 +197,7 @@ class DigitalOcean:
         while True:
             params = {**asked, "page": str(page), "per_page": "200"}
             answer = await self._api.json("GET", f"{self._url}/{path}", params=params)
-            found += answer[key]
+            found += answer[key] or ()
             if not answer[key] or len(found) >= answer["meta"]["total"]:
                 return found
             page += 1
@@ -178,6 +220,33 @@ class DigitalOcean:
             "user_data": order.user_data,
         }
         return {**body, "vpc_uuid": order.network} if order.network else body
+
+
+def _canonical(address: str) -> str:
+    return str(ipaddress.ip_address(address))
+
+
+def _make_host(droplet: Mapping[str, Any], address: ProviderAddress, reserved: Collection[str]) -> Host:
+    """`reserved`: the droplet's reserved IPs of the address's version, which it lists among its public addresses."""
+    networks, region = droplet.get("networks") or {}, droplet["region"]["slug"]
+    listed = [*(networks.get("v4") or ()), *(networks.get("v6") or ())]
+    public = [_canonical(each["ip_address"]) for each in listed if each["type"] == "public"]
+    obstacle = ""
+    if region != address.area:
+        obstacle = f"its droplet is in {region}, and the address in {address.area}"
+    elif others := sorted(set(reserved) - {address.address}):
+        obstacle = f"its droplet has the reserved IP {others[0]}, and can have only one"
+    elif ":" in address.address and not networks.get("v6"):
+        obstacle = "its droplet has no IPv6"
+    return Host(
+        id=str(droplet["id"]),
+        name=droplet["name"],
+        is_stopped=_STATES.get(droplet["status"]) == "stopped",
+        public=tuple(each for each in public if each not in reserved),
+        private=tuple(each["ip_address"] for each in listed if each["type"] == "private"),
+        delivered_to="" if ":" in address.address else "its anchor IP",
+        obstacle=obstacle,
+    )
 
 
 def _instance(droplet: Mapping[str, Any]) -> Instance:

@@ -16,6 +16,7 @@ from msgspec import Struct
 from api.interfaces.cloud_instance import CloudRefusal, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws, aws_prices, azure, azure_prices, digitalocean, gcp, hetzner
+from hivemind.cloud.addresses.driver import AddressDriver
 from hivemind.cloud.credentials import (
     AzureKey,
     GoogleKey,
@@ -26,7 +27,7 @@ from hivemind.cloud.credentials import (
     google_token,
 )
 from hivemind.cloud.driver import Driver
-from hivemind.cloud.guarded import Guarded
+from hivemind.cloud.guarded import Guarded, GuardedAddresses
 from hivemind.cloud.prices import PriceList, Prices
 from hivemind.cloud.requests import TIMEOUT_S, Api, Authorise, Fault
 from runtime.supervision.containment import contained
@@ -44,6 +45,7 @@ class _Made(Struct, frozen=True):
     secret: bytes
     driver: Driver
     prices: PriceList | None
+    addresses: AddressDriver | None
 
 
 async def _fetch_prices(fetch: Callable[[], Awaitable[None]]) -> None:
@@ -88,6 +90,13 @@ class Drivers:
         """Raises CloudRefusal if the credentials cannot be read."""
         return (await self._of(provider)).driver
 
+    async def open_addresses(self, provider: CloudProvider) -> AddressDriver:
+        """Raises CloudRefusal if the credentials cannot be read, or the provider's addresses cannot be moved."""
+        addresses = (await self._of(provider)).addresses
+        if addresses is None:
+            raise CloudRefusal(f"provider: the cluster cannot move addresses at {provider.provider_type}")
+        return addresses
+
     async def types(self, provider: CloudProvider, *, patience_s: float = 0.0) -> OfferedTypes:
         """With the prices that are known. Raises CloudError.
 
@@ -116,7 +125,8 @@ class Drivers:
         text = secret.decode("utf-8-sig", "replace").strip()
         driver, fetch = self._make(provider, text, self._client)
         prices = None if fetch is None else PriceList(provider.name, fetch, self._send_task.send_nowait)
-        made = self._made[provider.name] = _Made(provider, secret, Guarded(provider.name, driver), prices)
+        addresses = GuardedAddresses(provider.name, driver) if isinstance(driver, AddressDriver) else None
+        made = self._made[provider.name] = _Made(provider, secret, Guarded(provider.name, driver), prices, addresses)
         if prices is not None:
             # They will probably be there when somebody wants to see them.
             prices.refresh()

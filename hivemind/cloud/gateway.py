@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Literal, TypeVar, cast
 from uuid import uuid4
 
@@ -22,6 +22,7 @@ from api.interfaces.cloud_instance import (
     ProviderTrouble,
     SshKey,
 )
+from consensus.model.address import FloatingAddress
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.replica.state_machine import StateMachine
@@ -64,7 +65,11 @@ class _Offers(Struct, frozen=True, tag=True):
     kind: Literal["ssh_keys", "networks"]
 
 
-_Question = _Check | _Instances | _Rehearse | _Power | _Types | _Offers
+class _CheckAddress(Struct, frozen=True, tag=True):
+    row: FloatingAddress
+
+
+_Question = _Check | _CheckAddress | _Instances | _Rehearse | _Power | _Types | _Offers
 
 
 _ERRORS = ErrorFamily(
@@ -75,19 +80,36 @@ ASK: Service[_Question, Any] = Service("cloud.ask", cast("Any", _Question), obje
 
 
 class CloudProviders:
-    """Passes each question to the leader. `leader` returns its id, or None if there is none."""
+    """Passes each question to the leader.
 
-    def __init__(self, nodes: Nodes, fsm: StateMachine, drivers: Drivers, *, leader: Callable[[], str | None]) -> None:
+    Args:
+        leader: returns its id, or None if there is none.
+        check_address: does the work of the method of that name.
+    """
+
+    def __init__(
+        self,
+        nodes: Nodes,
+        fsm: StateMachine,
+        drivers: Drivers,
+        *,
+        leader: Callable[[], str | None],
+        check_address: Callable[[FloatingAddress], Awaitable[None]],
+    ) -> None:
         self._nodes = nodes
         self._fsm = fsm
         self._drivers = drivers
         self._leader = leader
+        self._check_address = check_address
         nodes.serve(ASK, self._found)
 
     # -- for the API of this node
 
     async def check(self, provider: CloudProvider) -> None:
         await self._ask(_Check(provider), None)
+
+    async def check_address(self, row: FloatingAddress) -> None:
+        await self._ask(_CheckAddress(row), None)
 
     async def instances(self, provider: str = "") -> FoundInstances:
         return await self._ask(_Instances(provider), FoundInstances)
@@ -120,6 +142,8 @@ class CloudProviders:
         match question:
             case _Check(provider):
                 return await (await self._drivers.of(provider)).check()
+            case _CheckAddress(address):
+                return await self._check_address(address)
             case _Instances(name):
                 return await self._instances(name)
             case _Rehearse(name, spec):

@@ -10,12 +10,15 @@ import structlog
 import trio
 
 from api.interfaces.cloud_instance import CloudAway, CloudNetwork, Instance, InstanceType, SshKey
+from hivemind.cloud.addresses.driver import AddressDriver, Host, ProviderAddress
 from hivemind.cloud.driver import Driver, Order
 
 T = TypeVar("T")
 log = structlog.get_logger()
 ANSWER_WITHIN_S = 25.0
 """Clients wait for 30 s."""
+ADDRESS_ANSWER_WITHIN_S = 12.0
+"""Shorter, since a site is down meanwhile. At AWS, a leader that gets or loses an address loses its connections."""
 _UNREADABLE = (LookupError, TypeError, ValueError, AttributeError, ParseError)
 
 
@@ -70,3 +73,23 @@ class Guarded:
 
     async def _read(self, answer: Awaitable[T], *, within_s: float = ANSWER_WITHIN_S) -> T:
         return await read_answer(self._provider, answer, within_s=within_s)
+
+
+class GuardedAddresses:
+    """An AddressDriver, guarded in the same way."""
+
+    def __init__(self, provider: str, driver: AddressDriver) -> None:
+        self._provider = provider
+        self._driver = driver
+
+    async def find_address(self, address: str) -> ProviderAddress:
+        return await self._read(self._driver.find_address(address))
+
+    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+        return await self._read(self._driver.list_hosts(address))
+
+    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+        await self._read(self._driver.assign_address(address, host))
+
+    async def _read(self, answer: Awaitable[T]) -> T:
+        return await read_answer(self._provider, answer, within_s=ADDRESS_ANSWER_WITHIN_S)

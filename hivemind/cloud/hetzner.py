@@ -5,6 +5,7 @@ https://docs.hetzner.cloud/reference/cloud
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
@@ -13,6 +14,7 @@ import httpx2
 import trio
 
 from api.interfaces.cloud_instance import (
+    CloudMissing,
     CloudNetwork,
     CloudRefusal,
     Instance,
@@ -22,11 +24,13 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import images, rehearsal
+from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, Order, after_acceptance
 from hivemind.cloud.requests import Api, Fault, json_of
 
 _LOOK_S = 3.0
 _CREATED_WITHIN_S = 300.0
+_ASSIGNED_WITHIN_S = 8.0
 _STATES: Mapping[str, InstanceState] = {
     "initializing": "pending",
     "starting": "pending",
@@ -46,7 +50,7 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 class Hetzner:
-    """A Driver. The region is a location, which has no zones."""
+    """A Driver and an AddressDriver. The region is a location, which has no zones."""
 
     def __init__(self, provider: CloudProvider, api: Api) -> None:
         self._region = provider.region
@@ -139,6 +143,31 @@ class Hetzner:
             for network in await self._all("networks", {})
         ]
 
+    async def find_address(self, address: str) -> ProviderAddress:
+        """Return the floating IP that contains `address`: for IPv6 it is a /64 network."""
+        wanted = ipaddress.ip_address(address)
+        for found in await self._all("floating_ips", {}):
+            if wanted in ipaddress.ip_network(found["ip"], strict=False):
+                if found["blocked"]:
+                    raise CloudRefusal(f"Hetzner has blocked the floating IP {found['ip']}")
+                return ProviderAddress(
+                    id=str(found["id"]),
+                    address=address,
+                    area=found["home_location"]["network_zone"],
+                    host_id=str(found["server"] or ""),
+                    network=found["ip"] if "/" in found["ip"] else "",
+                )
+        raise CloudMissing(f"the project at Hetzner has no floating IP {address}; create one there first")
+
+    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+        return [_make_host(server, address) for server in await self._all("servers", {})]
+
+    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+        url = f"{self._url}/floating_ips/{address.id}/actions/assign"
+        answer = await self._api.json("POST", url, body={"server": int(host.id)})
+        if failure := await self._await_actions([answer["action"]], within_s=_ASSIGNED_WITHIN_S, look_s=1.0):
+            raise CloudRefusal(f"Hetzner: {failure}")
+
     async def _all(self, kind: str, asked: Mapping[str, str]) -> list[Any]:
         found: list[Any] = []
         page: int | None = 1
@@ -149,14 +178,16 @@ class Hetzner:
             page = answer["meta"]["pagination"]["next_page"]
         return found
 
-    async def _await_actions(self, actions: Sequence[Mapping[str, Any]]) -> str:
-        """Return the error of the first action that fails; "" if all succeed, or still run after _CREATED_WITHIN_S."""
-        deadline = trio.current_time() + _CREATED_WITHIN_S
+    async def _await_actions(
+        self, actions: Sequence[Mapping[str, Any]], *, within_s: float = _CREATED_WITHIN_S, look_s: float = _LOOK_S
+    ) -> str:
+        """Return the error of the first action that fails; "" if all succeed, or still run after `within_s`."""
+        deadline = trio.current_time() + within_s
         for action in actions:
             while action["status"] == "running" and trio.current_time() < deadline:
                 action = (await self._api.json("GET", f"{self._url}/actions/{action['id']}"))["action"]
                 if action["status"] == "running":
-                    await trio.sleep(_LOOK_S)
+                    await trio.sleep(look_s)
             if action["status"] == "error":
                 return f"{action['command']} failed: {action['error']['message']} ({action['error']['code']})"
         return ""
@@ -214,6 +245,23 @@ def _number(field: str, text: str) -> int:
     if not text.isdecimal():
         raise CloudRefusal(f"{field}: expected a number, as Hetzner has for ids, got {text!r}")
     return int(text)
+
+
+def _make_host(server: Mapping[str, Any], address: ProviderAddress) -> Host:
+    public = {version: ((server.get("public_net") or {}).get(f"ipv{version}") or {}).get("ip") for version in (4, 6)}
+    version, zone = ipaddress.ip_address(address.address).version, server["location"]["network_zone"]
+    obstacle = "" if public[version] else f"its server has no primary IPv{version} address, which a floating one needs"
+    if zone != address.area:
+        obstacle = f"its server is in the network zone {zone}, and the address in {address.area}"
+    return Host(
+        id=str(server["id"]),
+        name=server["name"],
+        is_stopped=server["status"] == "off",
+        public=tuple(filter(None, public.values())),
+        private=tuple(each["ip"] for each in server.get("private_net") or ()),
+        macs=tuple(each["mac_address"].lower() for each in server.get("private_net") or ()),
+        obstacle=obstacle,
+    )
 
 
 def _instance(server: Mapping[str, Any]) -> Instance:

@@ -14,6 +14,7 @@ import trio
 from consensus.commands import RemoveNode, SetMaintenance
 from consensus.log.errors import ConsensusError
 from consensus.outcomes import Refusal
+from consensus.queries.addresses import list_departing
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.proposer import Proposer
@@ -149,7 +150,8 @@ class Leaving:
     async def _until_empty(self) -> None:
         while True:
             index = self._fsm.watch.index
-            if not self._fsm.state.list_unfinished_tasks(self._node_id):
+            state = self._fsm.state
+            if not state.list_unfinished_tasks(self._node_id) and not list_departing(state, self._node_id):
                 return
             await self._fsm.watch.wait_past(index)
 

@@ -1,10 +1,10 @@
-"""The parts that create machines at cloud providers."""
+"""The parts that create machines and move floating addresses at cloud providers."""
 
 from __future__ import annotations
 
 import ipaddress
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import structlog
 import trio
@@ -14,6 +14,8 @@ from api.interfaces.cloud_instance import CloudAway
 from consensus.log.errors import ConsensusError
 from consensus.model.cluster import Cluster
 from consensus.queries.machine_order import derive_token_secret
+from hivemind.cloud.addresses.keeper import AddressKeeper
+from hivemind.cloud.addresses.links import REPORT, AddressLinks
 from hivemind.cloud.drivers import Drivers
 from hivemind.cloud.gateway import CloudProviders
 from hivemind.cloud.machines import CloudMachines
@@ -40,6 +42,7 @@ class CloudParts:
 
     Args:
         cluster: returns the cluster's row.
+        caught_up: returns when this node's state is current.
     """
 
     def __init__(
@@ -50,6 +53,7 @@ class CloudParts:
         member_keys: MemberKeys,
         urls: UserUrls,
         membership: Membership,
+        caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         keys = TokenKeys(cluster, member_keys)
 
@@ -70,11 +74,12 @@ class CloudParts:
                 return False
             return True
 
+        # Clusters on loopback addresses are for tests, and no cloud machine has one.
+        is_on_loopback = ipaddress.ip_address(core.facts.address).is_loopback
         self._drivers = Drivers(
             urls,
             secret=secrets.named,
-            # Clusters on loopback addresses are for tests, and no cloud machine has one.
-            metadata_url=None if ipaddress.ip_address(core.facts.address).is_loopback else METADATA_URL,
+            metadata_url=None if is_on_loopback else METADATA_URL,
             rng=core.rng,
         )
         self._machines = CloudMachines(
@@ -97,13 +102,29 @@ class CloudParts:
             cpu_use=lambda: cpu_use_of(membership),
             now_s=time.time,
         )
-        self.providers = CloudProviders(core.nodes, core.fsm, self._drivers, leader=lambda: core.raft.leader_id)
+        self._addresses = AddressKeeper(
+            core.fsm,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            self._drivers.open_addresses,
+            ask=lambda node_id, address: core.nodes.call(node_id, REPORT, address),
+            now_s=time.time,
+        )
+        record = core.config.data_dir / "cloud-addresses.json"
+        bind = core.facts.address if is_on_loopback else core.config.bind
+        self._links = AddressLinks(core.node_id, core.fsm, record, bind, caught_up)
+        core.nodes.serve(REPORT, self._links.report)
+        self.providers = CloudProviders(
+            core.nodes, core.fsm, self._drivers, leader=lambda: core.raft.leader_id, check_address=self._addresses.check
+        )
 
     def list_parts(self) -> list[Part]:
         return [
             Part("cloud-prices", self._drivers.run),
             Part("cloud-machines", self._machines.run),
             Part("node-pools", self._pools.run),
+            Part("cloud-addresses", self._addresses.run),
+            Part("cloud-address-links", self._links.run),
         ]
 
     async def aclose(self) -> None:

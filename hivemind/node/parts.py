@@ -100,7 +100,9 @@ class Parts:
         self._machine = Machine(
             core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
         )
-        self.cloud = CloudParts(core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership)
+        self.cloud = CloudParts(
+            core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership, caught_up
+        )
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
         self.exports = ExportParts(core, tracing, figures.render, self.containers.local, secrets, urls, caught_up)

@@ -24,6 +24,7 @@ _MAIN_TABLE, _HOST_SCOPE = 254, 254
 # linux/if_addr.h
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_LIFETIMES = 1, 2, 6
 _WITHOUT_DUPLICATE_CHECK, _TENTATIVE = 0x02, 0x40
+_FOR_EVER = 0xFFFFFFFF
 # linux/sockios.h, linux/if.h
 _GET_FLAGS, _RUNNING = 0x8913, 0x40
 
@@ -73,10 +74,15 @@ def find_gateway(interface: str, *, ipv6: bool) -> str | None:
     return min(found)[1] if found else None
 
 
+def add_address(address: str, interface: str, lifetime_s: int = _FOR_EVER) -> None:
+    """Add the single address. It is never chosen as a source."""
+    lifetimes = attribute(_IFA_LIFETIMES, struct.pack("=4I", 0, lifetime_s, 0, 0))
+    _request(_NEW_ADDRESS, _encode(address, interface) + lifetimes, _CREATE_OR_REPLACE)
+
+
 def lease_on_loopback(address: str, lifetime_s: int) -> None:
     """Make the address a local one, until the kernel removes it after `lifetime_s`. It is never chosen as a source."""
-    lifetimes = attribute(_IFA_LIFETIMES, struct.pack("=4I", 0, lifetime_s, 0, 0))
-    _request(_NEW_ADDRESS, _encode(address, LOOPBACK) + lifetimes, _CREATE_OR_REPLACE)
+    add_address(address, LOOPBACK, lifetime_s)
 
 
 def remove_address(address: str, interface: str) -> None:

@@ -31,6 +31,7 @@ from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
 from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
 from consensus.log.errors import StorageFull, Unavailable
+from consensus.model.address import FloatingAddress
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_machine import MachineSpec
@@ -533,6 +534,9 @@ class FakeCloud:
 
     async def check(self, provider: CloudProvider) -> None:
         self._ask("check", provider.name)
+
+    async def check_address(self, row: FloatingAddress) -> None:
+        self._ask("check_address", row.address)
 
     async def instances(self, provider: str = "") -> FoundInstances:
         if self.refuses is not None and not provider:

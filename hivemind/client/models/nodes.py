@@ -306,11 +306,12 @@ class Node(_NodeFacts, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True, kw_only=True):
-    """A container that is still on a node that is drained, or a volume with copies that no container there mounts.
+    """What is still on a drained node: a container, an unmounted volume with copies, or a provider's floating
+    address.
 
     Attributes:
-        id: of the container, or the name of the volume.
-        app: empty for a volume.
+        id: of the container, the name of the volume, or the address.
+        app: empty for a volume or an address.
         volume: the volume with copies that it is, or whose move it waits for; else empty.
         message: what it waits for.
         blocked: whether it will not move by itself.

@@ -58,6 +58,27 @@ def order(**more: object) -> Order:
     return Order(**{"image": DEBIAN, "user_data": "#cloud-config\n", "tags": {"Team": "web"}, **fields})
 
 
+async def test_an_elastic_ip_moves_between_instances(account: Account) -> None:
+    driver = account.driver
+    first, second = [await driver.create(order(name=name, operation=name)) for name in ("m1", "m2")]
+    with pytest.raises(CloudMissing, match=r"no Elastic IP 203.0.113.7 in eu-west-1"):
+        await driver.find_address("203.0.113.7")
+    for text in ("203.0.113.7", "203.0.113.8"):
+        await driver._ask("AllocateAddress", {"Domain": "vpc", "Address": text})
+    address = await driver.find_address("203.0.113.7")
+    assert not address.host_id
+    hosts = {host.id: host for host in await driver.list_hosts(address)}
+    assert [hosts[each.id].displaced for each in (first, second)] == [first.public_ip, second.public_ip]
+    assert all(len(host.macs[0]) == 17 and not host.obstacle for host in hosts.values())
+
+    for instance in (first, second):
+        await driver.assign_address(address, hosts[instance.id])
+        # moto names the instance only if the request does.
+        assert (await driver.find_address(address.address)).host_id in (instance.id, hosts[instance.id].interface_id)
+    obstacles = {host.id: host.obstacle for host in await driver.list_hosts(await driver.find_address("203.0.113.8"))}
+    assert obstacles == {first.id: "", second.id: "its instance has the Elastic IP 203.0.113.7, which it would lose"}
+
+
 async def test_a_machine_from_its_order_to_its_end(account: Account) -> None:
     driver = account.driver
     await driver.check()

@@ -92,6 +92,8 @@ NOT_TYPED = {
     "./scripts/test": "runs the tests that follow the pages",
     "./scripts/check": "CI runs it before the tests",
     "./scripts/dev": "tests/scripts/test_dev_cluster.py runs it with a stand-in for the daemon",
+    "hivemind address create 203.0.113.7": "tests/sim/cluster/test_cloud_addresses.py has an account with it",
+    "hivemind address rm 203.0.113.7": "as its creation",
     "hivemind node add": "tests/e2e/test_cloud_machines.py does so with a machine of its own",
     "hivemind node reboot": "tests/sim/cluster/test_reboots.py and tests/e2e/test_reboots.py have their own machines",
     "hivemind node rm node-3 --force --rotate-keys": "tests/sim/cluster/test_lock_out.py has a cluster of its own",

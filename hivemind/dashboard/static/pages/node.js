@@ -86,7 +86,7 @@ const Drain = ({ drain }) =>
     <p>${drain.remaining.length ? `${drain.done} of ${drain.total} containers drained.` : "The node is drained. You can switch the machine off."}</p>
     <ul class="rows">
       ${drain.remaining.map(
-        (/** @type {any} */ one) => html`<li key=${one.id}><a href=${one.app ? linkTo("apps", one.app) : linkTo("volumes", one.volume)}>${one.id}</a>
+        (/** @type {any} */ one) => html`<li key=${one.id}>${one.app || one.volume ? html`<a href=${one.app ? linkTo("apps", one.app) : linkTo("volumes", one.volume)}>${one.id}</a>` : one.id}
           <${Status} of=${one.blocked ? "blocked" : "moving"} tone=${one.blocked ? "bad" : "busy"} /><span class="grow faint">${one.message}</span></li>`,
       )}
       ${drain.copies.map((/** @type {string} */ message) => html`<li key=${message}><span class="grow faint">${message}</span></li>`)}

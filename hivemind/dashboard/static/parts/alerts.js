@@ -36,6 +36,7 @@ export const REMEDIES = {
   "domains-closed": ["Install HAProxy on the machine, or free its ports 80 and 443.", "nodes"],
   "certificate-problem": ["Point the domain's DNS records at the nodes and open port 80, or upload a certificate.", "certificates"],
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
+  "address-stuck": ["Check the cloud provider's error message, or assign the address to a node in its console.", "machines"],
   "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
   "backup-failed": ["The backup failed. Check the target of its schedule, and the secret.", "backups"],
   "job-failed": ["Check the run's logs for the cause. The alert ends with the next successful run.", "jobs"],

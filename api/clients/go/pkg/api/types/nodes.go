@@ -144,12 +144,12 @@ type Drain struct {
 	Copies []string `json:"copies"`
 }
 
-// DrainRemaining is a container that is still on a node that is drained, or a volume with copies that no container
-// there mounts.
+// DrainRemaining is part of what GET /nodes/{node_id} answers. What is still on a drained node: a container, an
+// unmounted volume with copies, or a provider's floating address.
 type DrainRemaining struct {
-	// ID: of the container, or the name of the volume.
+	// ID: of the container, the name of the volume, or the address.
 	ID string `json:"id"`
-	// App: empty for a volume.
+	// App: empty for a volume or an address.
 	App string `json:"app"`
 	// Message: what it waits for.
 	Message string `json:"message"`

@@ -1,0 +1,65 @@
+"""Finds the machine of each node among those of a provider's account. Pure.
+
+A private address proves nothing, since machines in other networks have the same one. Nor does a name.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Collection, Mapping, Sequence
+
+from msgspec import Struct
+
+from consensus.store.state import State
+from hivemind.cloud.addresses.driver import Host
+
+
+class NodeReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a node tells the leader about itself, for one floating address.
+
+    Attributes:
+        addresses, macs: those of its interfaces.
+        bound_to: the only address at which it listens; "" if it listens at all.
+        problem: why it would not get the packets to the address.
+    """
+
+    addresses: tuple[str, ...] = ()
+    macs: tuple[str, ...] = ()
+    bound_to: str = ""
+    problem: str = ""
+
+
+def match_hosts(
+    state: State, provider: str, hosts: Sequence[Host], reports: Mapping[str, NodeReport]
+) -> dict[str, Host]:
+    """Return the machines by node id. A node that fits no machine, or several, is left out.
+
+    `reports` has the nodes that have answered, by id.
+    """
+    by_id = {host.id: host for host in hosts}
+    by_mac = {mac: host for host in hosts for mac in host.macs}
+    by_network = {ipaddress.ip_network(text, strict=False): host for host in hosts for text in host.public}
+    lengths = {(network.version, network.prefixlen) for network in by_network}
+
+    def find_owners(addresses: Collection[str]) -> set[Host]:
+        parsed = [ipaddress.ip_address(text) for text in addresses if text not in state.addresses]
+        around = (
+            ipaddress.ip_network((address, length), strict=False)
+            for address in parsed
+            for version, length in lengths
+            if version == address.version
+        )
+        return {by_network[network] for network in around if network in by_network}
+
+    matched = {
+        machine.node_id: by_id[machine.instance_id]
+        for machine in state.cloud_machines.values()
+        if machine.spec.provider == provider and machine.node_id in state.nodes and machine.instance_id in by_id
+    }
+    for node in state.nodes.values():
+        report = reports.get(node.id, NodeReport())
+        found = {by_mac[mac] for mac in report.macs if mac in by_mac}
+        found = found or find_owners([node.facts.address, *report.addresses])
+        if len(found) == 1:
+            matched.setdefault(node.id, found.pop())
+    return matched

@@ -1,0 +1,292 @@
+"""Moves floating addresses at their providers while this node leads.
+
+Each address has a task that works in rounds: it asks the provider and the nodes, records the holder, and moves the
+address if plan.py says so. The target is in the state before the provider hears of it, so a new leader goes on with the
+same move. A round begins when a node's fitness changes, and otherwise after a pause that grows, since an order whose
+answer was lost may still arrive, and a person may move the address.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+import structlog
+import trio
+
+from api.interfaces.cloud_instance import CloudAway, CloudError, CloudMissing, CloudRefusal
+from consensus.commands import AnyCommand, AssignAddress, ResolveAlert
+from consensus.log.errors import ConsensusError
+from consensus.model.address import FloatingAddress
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.cloud_provider import CloudProvider
+from consensus.model.node import NodeStatus
+from consensus.outcomes import Refusal
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.cloud.addresses import plan
+from hivemind.cloud.addresses.driver import AddressDriver, Host
+from hivemind.cloud.addresses.hosts import NodeReport, match_hosts
+from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from runtime.backoff import Backoff
+from runtime.container_access import GatewayError
+from runtime.supervision.restarts import keep_running
+
+log = structlog.get_logger()
+
+FIRST_PAUSE_S = 2.0
+LAST_RETRY_S = 30.0
+"""The longest pause while an address is not served, or should move."""
+LAST_PAUSE_S = 300.0
+"""A round takes about three requests, and Hetzner allows 3,600 an hour."""
+ARRIVES_WITHIN_S = 30.0
+_LOOK_S = 1.0
+
+
+class _NotRecorded(Exception):
+    """The state has not taken a proposal, so the round begins again."""
+
+
+class _Memory:
+    """What this leader has learnt about one address. See `plan.decide`."""
+
+    def __init__(self) -> None:
+        self.own_hosts: set[str] = set()
+        self.failures = Counter[str]()
+
+
+class AddressKeeper:
+    """Keeps each address of a provider at a node that can serve it.
+
+    Args:
+        driver: returns the driver of a provider. Raises CloudRefusal.
+        ask: returns the report of a node, by its id, about an address. Raises GatewayError.
+        now_s: returns Unix time.
+    """
+
+    def __init__(
+        self,
+        fsm: StateMachine,
+        proposer: Proposer,
+        raft: RaftView,
+        driver: Callable[[CloudProvider], Awaitable[AddressDriver]],
+        *,
+        ask: Callable[[str, str], Awaitable[NodeReport]],
+        now_s: Callable[[], float],
+    ) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._raft = raft
+        self._driver = driver
+        self._ask = ask
+        self._now_s = now_s
+        self._changed = trio.Event()
+        self._deciding = trio.Lock()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(self._raft, self._lead)
+
+    async def check(self, row: FloatingAddress) -> None:
+        """Return if the account has the address, no stranger uses it, and a node can take it. Raises CloudError."""
+        try:
+            survey = await self._survey(row, await self._open(row))
+        except CloudMissing as error:
+            raise CloudRefusal(f"address: {error}") from error
+        if reason := plan.explain_refusal(self._fsm.state, row, survey):
+            raise CloudRefusal(f"address: {reason}")
+
+    async def _lead(self, _term: int) -> None:
+        scopes: dict[tuple[str, float], trio.CancelScope] = {}
+        async with trio.open_nursery() as nursery:
+            while True:
+                state = self._fsm.state
+                rows = {(row.address, row.created_at_s): row for row in state.addresses.values() if _is_kept(row)}
+                for key in scopes.keys() - rows.keys():
+                    scopes.pop(key).cancel()
+                for key in rows.keys() - scopes.keys():
+                    scopes[key] = trio.CancelScope()
+                    nursery.start_soon(self._keep_serving, rows[key].address, scopes[key])
+                self._changed.set()
+                self._changed = trio.Event()
+                for kind, address in (alert.topic for alert in state.alerts.values()):
+                    if kind is AlertKind.ADDRESS_STUCK and all(row.address != address for row in rows.values()):
+                        await self._propose(ResolveAlert(kind.id_of(address)))
+                # Only this task looks at each log entry; it wakes the others.
+                while not _concerns_addresses(state, self._fsm.state):
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _keep_serving(self, address: str, scope: trio.CancelScope) -> None:
+        with scope:
+            await keep_running(f"address {address}", partial(self._serve, address, _Memory()))
+
+    async def _serve(self, address: str, memory: _Memory) -> None:
+        pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
+        had_problem = False
+        while (row := self._fsm.state.addresses.get(address)) is not None:
+            seen, least_s = self._describe_nodes(row), 0.0
+            try:
+                decision = await self._run_round(row, memory)
+            except _NotRecorded:
+                await trio.sleep(FIRST_PAUSE_S)
+                continue
+            except CloudError as error:
+                log.warning("floating_address_waits", address=address, reason=str(error))
+                decision = plan.Decision(problem=str(error), is_served=self._rate_holder(address) < plan.Fitness.DOWN)
+                least_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
+            # One failure is usual at providers.
+            if had_problem or not decision.problem:
+                await self._update_alert(address, decision)
+            if had_problem != bool(decision.problem) or decision.target is not None:
+                pauses.reset()
+            had_problem = bool(decision.problem)
+            pause_s = pauses.next_s()
+            if had_problem and not (decision.is_served and self._rate_holder(address) is plan.Fitness.FIT):
+                pause_s = min(pause_s, LAST_RETRY_S)
+            if await self._wait(row, seen, max(pause_s, least_s)):
+                pauses.reset()
+
+    async def _run_round(self, row: FloatingAddress, memory: _Memory) -> plan.Decision:
+        """Return the decision, with its outcome if it was a move. Raises CloudError, _NotRecorded."""
+        driver = await self._open(row)
+        survey = await self._survey(row, driver)
+        # At AWS, a second address would push the first off a machine that both had chosen.
+        async with self._deciding:
+            state = self._fsm.state
+            if row.address not in state.addresses:
+                raise _NotRecorded
+            row = state.addresses[row.address]
+            decision = plan.decide(
+                state, row, survey, self._now_s(), own_hosts=memory.own_hosts, failures=memory.failures
+            )
+            if decision.holder is not None:
+                memory.own_hosts.add(survey.address.host_id)
+            await self._record(row.address, decision.holder, decision.target)
+        if decision.target is None:
+            memory.failures.clear()
+            return decision
+        host = survey.machines[decision.target]
+        memory.own_hosts.add(host.id)
+        try:
+            await driver.assign_address(survey.address, host)
+            await _wait_for_arrival(driver, row.address, host)
+        except CloudError as error:
+            # Even a request to wait may be about this machine only, so the next round prefers another.
+            memory.failures[decision.target] += 1
+            pause_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
+            raise CloudAway(f"it did not move to {decision.target}: {error}", retry_after_s=pause_s) from error
+        await self._record(row.address, decision.target, None)
+        log.info("floating_address_moved", address=row.address, node=decision.target, machine=host.id)
+        return plan.Decision(holder=decision.target, target=decision.target, is_served=True)
+
+    async def _open(self, row: FloatingAddress) -> AddressDriver:
+        provider = self._fsm.state.cloud_providers.get(row.provider or "")
+        if provider is None:
+            raise CloudRefusal(f"provider: there is no cloud provider {row.provider!r}")
+        return await self._driver(provider)
+
+    async def _survey(self, row: FloatingAddress, driver: AddressDriver) -> plan.Survey:
+        """Ask the nodes first, since the provider's answer must be fresh. Raises CloudError."""
+        reports: dict[str, NodeReport] = {}
+
+        async def ask(node_id: str) -> None:
+            try:
+                reports[node_id] = await self._ask(node_id, row.address)
+            except GatewayError as error:
+                log.info("floating_address_not_reported", address=row.address, node=node_id, reason=str(error))
+
+        async with trio.open_nursery() as nursery:
+            for node in self._fsm.state.nodes.values():
+                if node.status is NodeStatus.READY:
+                    nursery.start_soon(ask, node.id)
+        address = await driver.find_address(row.address)
+        hosts = await driver.list_hosts(address)
+        return plan.Survey(
+            address=address,
+            machines=match_hosts(self._fsm.state, row.provider or "", hosts, reports),
+            reports=reports,
+            holder=next((host for host in hosts if host.id == address.host_id), None),
+        )
+
+    # -- waiting
+
+    async def _wait(self, row: FloatingAddress, seen: object, pause_s: float) -> bool:
+        """Wait for `pause_s`, or until the nodes differ from `seen`. Returns whether they do."""
+        with trio.move_on_after(pause_s):
+            while self._describe_nodes(row) == seen:
+                ends_s = (plan.compute_restart_end_s(node) - self._now_s() for node in self._fsm.state.nodes.values())
+                with trio.move_on_after(min((left_s for left_s in ends_s if left_s > 0), default=math.inf)):
+                    await self._changed.wait()
+            return True
+        return False
+
+    def _describe_nodes(self, row: FloatingAddress) -> object:
+        """Return what a decision reads from the state, to compare it."""
+        state, wall_s = self._fsm.state, self._now_s()
+        nodes = {
+            node.id: (node.status is NodeStatus.READY, node.boot_id, plan.rate(row, node, wall_s))
+            for node in state.nodes.values()
+        }
+        return nodes, state.cloud_providers.get(row.provider or "")
+
+    def _rate_holder(self, address: str) -> plan.Fitness:
+        state = self._fsm.state
+        row = state.addresses.get(address)
+        if row is None or row.assigned_to is None:
+            return plan.Fitness.DOWN
+        return plan.rate(row, state.nodes[row.assigned_to], self._now_s())
+
+    # -- proposals
+
+    async def _record(self, address: str, assigned_to: str | None, wanted_at: str | None) -> None:
+        """Raises _NotRecorded."""
+        row = self._fsm.state.addresses.get(address)
+        if row is not None and (row.assigned_to, row.wanted_at) == (assigned_to, wanted_at):
+            return
+        if not await self._propose(AssignAddress(address, assigned_to, wanted_at)):
+            raise _NotRecorded
+
+    async def _update_alert(self, address: str, decision: plan.Decision) -> None:
+        severity = Severity.WARNING if decision.is_served else Severity.CRITICAL
+        problem = Problem(severity, f"address/{address}", f"floating address {address}: {decision.problem}")
+        wanted = problem if decision.problem and address in self._fsm.state.addresses else None
+        raised = self._fsm.state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(address))
+        if wanted and raised and raised.severity is not severity:
+            # `update` would leave the alert critical although the outage is over.
+            await self._propose(ResolveAlert(raised.id))
+        for command in update(self._fsm.state, AlertKind.ADDRESS_STUCK, address, wanted, self._now_s(), refresh=True):
+            await self._propose(command)
+
+    async def _propose(self, command: AnyCommand) -> bool:
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            log.info("floating_address_not_recorded", reason=str(error))
+            return False
+        if isinstance(outcome, Refusal):
+            log.info("floating_address_not_recorded", reason=outcome.message)
+        return not isinstance(outcome, Refusal)
+
+
+async def _wait_for_arrival(driver: AddressDriver, address: str, host: Host) -> None:
+    """Return when the provider shows the address at `host`. Raises CloudError."""
+    deadline = trio.current_time() + ARRIVES_WITHIN_S
+    while (found := await driver.find_address(address)).host_id != host.id or found.is_moving:
+        if trio.current_time() >= deadline:
+            raise CloudRefusal(f"the provider took the order, but has not carried it out in {ARRIVES_WITHIN_S:.0f} s")
+        await trio.sleep(_LOOK_S)
+
+
+def _is_kept(row: FloatingAddress) -> bool:
+    return row.provider is not None and not row.suspended
+
+
+def _concerns_addresses(before: State, now: State) -> bool:
+    if now.addresses is not before.addresses or now.alerts is not before.alerts:
+        return True
+    return bool(now.addresses) and (now.nodes is not before.nodes or now.cloud_providers is not before.cloud_providers)

@@ -1,0 +1,197 @@
+"""Decides which node should have a floating address at a provider, and says what is wrong if none can. Pure.
+
+An address moves only to a node that is fitter than its holder, so it does not return to a node that comes back.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+from consensus.model.address import FloatingAddress
+from consensus.model.network import in_ranges
+from consensus.model.node import ConditionKind, Node, NodeStatus
+from consensus.queries.addresses import is_willing, list_candidates
+from consensus.store.state import State
+from hivemind.cloud.addresses.driver import Host, ProviderAddress
+from hivemind.cloud.addresses.hosts import NodeReport
+
+RESTART_S = 10.0
+"""How long a node keeps its addresses while its daemon restarts. After that, its machine is probably rebooting."""
+_REASONS = 3
+
+
+class Fitness(enum.IntEnum):
+    """How well a node would serve an address, the best first."""
+
+    FIT = 0
+    UNWILLING = 1
+    IMPAIRED = 2
+    DOWN = 3
+
+
+class Survey(Struct, frozen=True, kw_only=True):
+    """What the provider and the nodes have said about one address.
+
+    Attributes:
+        machines: those of the nodes, by node id.
+        reports: those of the nodes that have answered, by node id.
+        holder: the machine that has the address, if the provider lists it.
+    """
+
+    address: ProviderAddress
+    machines: Mapping[str, Host]
+    reports: Mapping[str, NodeReport]
+    holder: Host | None = None
+
+
+class Decision(Struct, frozen=True, kw_only=True):
+    """The next step for an address.
+
+    Attributes:
+        holder: the node that has it.
+        target: the node to move it to.
+        problem: what users should know, if it does not move.
+        is_served: whether the holder runs and gets its packets.
+    """
+
+    holder: str | None = None
+    target: str | None = None
+    problem: str = ""
+    is_served: bool = False
+
+
+def decide(
+    state: State,
+    row: FloatingAddress,
+    survey: Survey,
+    wall_s: float,
+    *,
+    own_hosts: Collection[str] = (),
+    failures: Mapping[str, int] | None = None,
+) -> Decision:
+    """Return the next step.
+
+    Args:
+        wall_s: Unix time.
+        own_hosts: the ids of the nodes' machines at which this leader has seen the address, or to which it has sent it.
+        failures: how often a move has failed, by the id of its target.
+    """
+    holder = _find_holder(state, row, survey, own_hosts)
+    if holder is None and (stranger := _describe_stranger(survey, own_hosts)):
+        return Decision(problem=f"it is assigned to {stranger}; unassign it at the provider, and a node takes it")
+    fitness = Fitness.DOWN
+    if holder is not None and not survey.reports.get(holder, NodeReport()).problem:
+        fitness = rate(row, state.nodes[holder], wall_s)
+    is_served = fitness is not Fitness.DOWN
+
+    others = [node for node in list_candidates(state, row) if node.id != holder]
+    obstacles = {node.id: _find_obstacle(state, row, survey, node) for node in others}
+    able = [node for node in others if not obstacles[node.id]]
+    if better := [node for node in able if rate(row, node, wall_s) < fitness]:
+        failed = failures or {}
+        # A move that an earlier leader has ordered may still arrive, so its target comes first.
+        target = min(
+            better, key=lambda node: (failed.get(node.id, 0), rate(row, node, wall_s), node.id != row.wanted_at)
+        )
+        return Decision(holder=holder, target=target.id, is_served=is_served)
+    if not is_served:
+        own = survey.reports.get(holder or "", NodeReport()).problem
+        reasons = {holder: own, **obstacles} if holder and own else obstacles
+        return Decision(holder=holder, problem=f"no node can take it: {_join_reasons(reasons)}")
+    # Nodes that are away have alerts of their own.
+    ready = {node.id: obstacles[node.id] for node in others if node.status is NodeStatus.READY}
+    problem = f"no other node could take it from {holder}: {_join_reasons(ready)}" if ready and not able else ""
+    return Decision(holder=holder, problem=problem, is_served=True)
+
+
+def explain_refusal(state: State, row: FloatingAddress, survey: Survey) -> str:
+    """Return why the cluster cannot adopt the address; "" if it can."""
+    network, host_id = survey.address.network, survey.address.host_id
+    for other in _list_other_addresses(state, row):
+        if network and in_ranges([network], other.address):
+            return f"expected an address outside of {network}, which moves as a whole with {other.address}"
+    if host_id and all(host.id != host_id for host in survey.machines.values()):
+        return (
+            f"expected an unused address, but {row.address} is assigned to {_name_holder(survey)};"
+            " unassign it at the provider first"
+        )
+    obstacles = {node.id: _find_obstacle(state, row, survey, node) for node in list_candidates(state, row)}
+    return f"no node can take {row.address}: {_join_reasons(obstacles)}" if all(obstacles.values()) else ""
+
+
+def rate(row: FloatingAddress, node: Node, wall_s: float) -> Fitness:
+    """Return the node's fitness as far as the state tells it. `wall_s` is Unix time."""
+    if not node.holds_tasks or wall_s >= compute_restart_end_s(node):
+        return Fitness.DOWN
+    if node.condition(ConditionKind.DOMAINS_CLOSED) or not row.node_selector.items() <= node.all_labels.items():
+        return Fitness.IMPAIRED
+    return Fitness.FIT if is_willing(node) else Fitness.UNWILLING
+
+
+def compute_restart_end_s(node: Node) -> float:
+    """Return the Unix time at which a restarting node counts as down; infinity for other nodes."""
+    return node.status_since_s + RESTART_S if node.status is NodeStatus.RESTARTING else math.inf
+
+
+def _find_holder(state: State, row: FloatingAddress, survey: Survey, own_hosts: Collection[str]) -> str | None:
+    host_id = survey.address.host_id
+    if not host_id:
+        return None
+    for node_id, host in sorted(survey.machines.items()):
+        if host.id == host_id:
+            return node_id
+    # A node that does not answer cannot prove which machine it is, so its private address or the last record decides.
+    known = {*survey.machines, *survey.reports}
+    silent = [node for node_id, node in sorted(state.nodes.items()) if node_id not in known]
+    private = () if survey.holder is None else survey.holder.private
+    likely = [node.id for node in silent if node.facts.address in private]
+    if not own_hosts or host_id in own_hosts:
+        likely += [node.id for node in silent if node.id in (row.assigned_to, row.wanted_at)]
+    return next(iter(likely), None)
+
+
+def _describe_stranger(survey: Survey, own_hosts: Collection[str]) -> str:
+    """Return the name of what has the address outside the cluster, and may be serving at it; "" if there is none."""
+    is_abandoned = survey.address.host_id in ("", *own_hosts) or (survey.holder and survey.holder.is_stopped)
+    return "" if is_abandoned else _name_holder(survey)
+
+
+def _name_holder(survey: Survey) -> str:
+    host_id, name = survey.address.host_id, "" if survey.holder is None else survey.holder.name
+    return f"{f'{name} ({host_id})' if name else host_id}, which is not known as a node of this cluster"
+
+
+def _find_obstacle(state: State, row: FloatingAddress, survey: Survey, node: Node) -> str:
+    """Return why the address cannot move to the node; "" if it can."""
+    if node.status is not NodeStatus.READY:
+        return f"its status is {node.status}"
+    if node.id not in survey.reports:
+        return "it does not answer"
+    host = survey.machines.get(node.id)
+    if host is None:
+        return f"provider {row.provider} lists no machine with its public or hardware address"
+    if host.displaced == node.facts.address:
+        return f"it advertises {host.displaced}, which the floating address would replace; advertise a private address"
+    report = survey.reports[node.id]
+    if host.delivered_to and report.bound_to not in ("", host.delivered_to):
+        return f"it listens only at {report.bound_to}, but packets arrive at {host.delivered_to}; set `bind` to 0.0.0.0"
+    # The provider's answer may be older than the other address's move.
+    for other in _list_other_addresses(state, row) if survey.address.is_exclusive else ():
+        if other.is_ipv6 == row.is_ipv6 and node.id in (other.assigned_to, other.wanted_at):
+            return f"it has the floating address {other.address}, and its machine can have only one"
+    return host.obstacle or report.problem
+
+
+def _list_other_addresses(state: State, row: FloatingAddress) -> list[FloatingAddress]:
+    others = (other for address, other in sorted(state.addresses.items()) if address != row.address)
+    return [other for other in others if other.provider is not None and not other.suspended]
+
+
+def _join_reasons(reasons: Mapping[str, str]) -> str:
+    listed = [f"{node_id}: {reason}" for node_id, reason in reasons.items()]
+    more = [f"and {len(listed) - _REASONS} more"] if listed[_REASONS:] else []
+    return "; ".join([*listed[:_REASONS], *more]) or "no node has the labels of its selector"
