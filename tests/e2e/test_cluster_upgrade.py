@@ -67,8 +67,8 @@ def test_no_request_fails_and_a_version_that_does_not_start_leaves_a_working_clu
 
         with expect_no_failed_request(lab, "a version that does not start"):
             install(source, new)
-            if read(source, "cluster status")["leader"] != chief.name:
-                source.shell(f"hivemind cluster transfer-leader {chief.name}")
+            if (status := read(chief, "cluster status"))["leader"] != status["node_id"]:
+                source.shell(f"hivemind cluster transfer-leader {status['node_id']}")
             printed = chief.shell("hivemind cluster upgrade 2>&1; echo exit $?")
             print(printed)
             assert printed.endswith("exit 1")
