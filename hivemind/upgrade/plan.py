@@ -11,6 +11,7 @@ from msgspec import Struct
 from api.interfaces.upgrade import NodeUpgrade, NodeUpgradeStatus, UpgradeRefused
 from consensus.model.node import Node, NodeStatus, name_nodes
 from consensus.model.part_alerts import list_failing_parts
+from consensus.queries.reboots import find_running_reboot
 from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, SwapState
 from hivemind.upgrade.commands import explain_manual_upgrade
@@ -71,6 +72,8 @@ def list_absences(survey: Survey) -> Iterator[str]:
     """Yield why no daemon may restart now. With all nodes ready, one restart leaves three or more voters a quorum."""
     if survey.leader is None:
         yield "the cluster has no leader"
+    if find_running_reboot(survey.state) is not None:
+        yield "a reboot of nodes is under way"
     for node in survey.list_members():
         if node.status is NodeStatus.LOST:
             yield f"node {node.id} is lost: bring it back, or remove it by `hivemind node rm {node.id}`"

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.interfaces.upgrade import UpgradeRefused
 from consensus.model.node import Node, NodeFacts, NodeStatus
+from consensus.model.reboot import RebootRun, RebootStep
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, Swap, SwapState
@@ -59,6 +60,14 @@ def test_programs_without_an_order_are_refused() -> None:
 def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) -> None:
     absences = list(plan.list_absences(survey(status, a=program("old"))))
     assert bool(absences) == (status not in (NodeStatus.READY, NodeStatus.LEFT))
+
+
+@pytest.mark.parametrize(("status", "absences"), [("running", ["a reboot of nodes is under way"]), ("failed", [])])
+def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None:
+    step = RebootStep(node_id="a", since_s=0)
+    run = RebootRun(id="1", node_ids=("a",), timeout_s=1, step=step, status=status, started_at_s=0)
+    found = survey(a=program("old"))
+    assert list(plan.list_absences(replace(found, state=replace(found.state, reboots=Map({"1": run}))))) == absences
 
 
 def test_nodes_without_a_vote_are_first_and_the_leader_is_last() -> None:

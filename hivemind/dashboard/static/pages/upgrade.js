@@ -3,7 +3,7 @@
 import { get, post } from "../core/api.js";
 import { html, useEffect, useState } from "../core/html.js";
 import { may } from "../core/session.js";
-import { Command, CopyButton } from "../parts/command.js";
+import { Command } from "../parts/command.js";
 import { Dialog } from "../parts/dialog.js";
 import { Facts } from "../parts/page.js";
 import { Ago, Loading, Problem, Status, prose } from "../parts/state.js";
@@ -92,13 +92,16 @@ function Report({ upgrade }) {
     ["Program", `${upgrade.version} (${upgrade.digest.slice(0, 12)}) of ${upgrade.source}`],
     ...(upgrade.id ? [["Started", html`<${Ago} at=${upgrade.started_at} />`]] : []),
     ...(upgrade.backup ? [["Backup", html`<code>${upgrade.backup}</code>`]] : []),
-    ...upgrade.nodes.map((/** @type {any} */ node) => [node.node_id, html`<${NodeReport} node=${node} />`]),
   ];
-  return html`<${Facts} rows=${rows} />${upgrade.warnings.map((/** @type {string} */ text) => html`<p>Warning: ${text}.</p>`)}`;
+  return html`<${Facts} rows=${rows} />
+    ${upgrade.warnings.map((/** @type {string} */ text) => html`<p>Warning: ${text}.</p>`)}
+    ${upgrade.nodes.map((/** @type {any} */ node) => html`<${NodeReport} key=${node.node_id} node=${node} />`)}`;
 }
 
 /** @param {{node: any}} props */
-const NodeReport = ({ node }) => html`<${Status} of=${node.status} tone=${TONES[node.status]} />
+const NodeReport = ({ node }) => html`<div>
+  <p><strong>${node.node_id}</strong> <${Status} of=${node.status} tone=${TONES[node.status]} /></p>
   ${node.message && html`<p>${prose(node.message)}</p>`}
-  ${node.command && html`<div class="secret"><code>${node.command}</code><${CopyButton} text=${node.command} /></div>`}
-  ${node.log.length > 0 && html`<pre>${node.log.join("\n")}</pre>`}`;
+  ${node.command && html`<div class="secret"><code>${node.command}</code></div>`}
+  ${node.log.length > 0 && html`<pre>${node.log.join("\n")}</pre>`}
+</div>`;
