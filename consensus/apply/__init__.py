@@ -181,6 +181,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DelayFailover: volume_writer.delay_failover,
     commands.FinishFailover: volume_writer.finish_failover,
     commands.CreateAddress: address.create,
+    commands.AnnounceHolder: address.announce_holder,
     commands.AssignAddress: address.assign,
     commands.ReportPool: volume_group.report_pool,
     commands.ReportMirror: volume_group.report_mirror,

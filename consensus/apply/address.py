@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.apply import rows
 from consensus.apply.draft import Draft
-from consensus.commands import AssignAddress, CreateAddress
+from consensus.commands import AnnounceHolder, AssignAddress, CreateAddress
 from consensus.model.address import MOST_ROUTER_ID, FloatingAddress
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
@@ -26,7 +26,13 @@ def create(draft: Draft, command: CreateAddress) -> AnyOutcome:
     if router_id is None:
         return conflict(f"address: the cluster has {MOST_ROUTER_ID} floating addresses on LANs, which is VRRP's limit")
     row = replace(
-        row, router_id=router_id, assigned_to=None, wanted_at=None, suspended=False, created_at_s=draft.time_s
+        row,
+        router_id=router_id,
+        assigned_to=None,
+        wanted_at=None,
+        announced_at=None,
+        suspended=False,
+        created_at_s=draft.time_s,
     )
     return rows.create(draft, CreateAddress(row))
 
@@ -48,14 +54,31 @@ def assign(draft: Draft, command: AssignAddress) -> AnyOutcome:
             return not_found("node", node_id)
     draft.put(replace(row, assigned_to=command.assigned_to, wanted_at=command.wanted_at))
     if command.assigned_to not in (None, row.assigned_to):
-        resources = [f"address/{row.address}", f"node/{command.assigned_to}"]
-        draft.emit(EventType.ADDRESS_MOVED, resources, name=row.address, node_id=command.assigned_to)
+        _emit_move(draft, row.address, command.assigned_to)
     return Done()
+
+
+def announce_holder(draft: Draft, command: AnnounceHolder) -> AnyOutcome:
+    row = draft.state.addresses.get(command.address)
+    if row is None or row.provider is not None:
+        return not_found("floating address", command.address)
+    if command.node_id not in draft.state.nodes:
+        return not_found("node", command.node_id)
+    if row.announced_at != command.node_id:
+        draft.put(replace(row, announced_at=command.node_id))
+        _emit_move(draft, row.address, command.node_id)
+    return Done()
+
+
+def _emit_move(draft: Draft, address: str, node_id: str | None) -> None:
+    draft.emit(EventType.ADDRESS_MOVED, [f"address/{address}", f"node/{node_id}"], name=address, node_id=node_id)
 
 
 def forget_node(draft: Draft, node_id: str) -> None:
     for _, row in sorted(draft.state.addresses.items()):
-        if node_id in (row.assigned_to, row.wanted_at):
+        if row.announced_at == node_id:
+            draft.put(replace(row, announced_at=None))
+        elif node_id in (row.assigned_to, row.wanted_at):
             assigned_to, wanted_at = (None if each == node_id else each for each in (row.assigned_to, row.wanted_at))
             draft.put(replace(row, assigned_to=assigned_to, wanted_at=wanted_at))
 

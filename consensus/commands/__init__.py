@@ -50,7 +50,7 @@ from consensus.commands.access import (
     UpdateGroup,
     UpdateRole,
 )
-from consensus.commands.address import AssignAddress, CreateAddress, DeleteAddress
+from consensus.commands.address import AnnounceHolder, AssignAddress, CreateAddress, DeleteAddress
 from consensus.commands.alert import AcknowledgeAlert, RaiseAlert, ResolveAlert
 from consensus.commands.alert_receiver import (
     CreateAlertReceiver,
@@ -306,6 +306,7 @@ AnyCommand = (
     | CreateAddress
     | DeleteAddress
     | AssignAddress
+    | AnnounceHolder
     | ReportMirror
     | ForgetMirrors
     | ReportFence

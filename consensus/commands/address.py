@@ -20,3 +20,10 @@ class AssignAddress(Command, frozen=True):
     address: str
     assigned_to: str | None = None
     wanted_at: str | None = None
+
+
+class AnnounceHolder(Command, frozen=True):
+    """Makes the event for an address on a LAN that the leader has seen at another node than before."""
+
+    address: str
+    node_id: str

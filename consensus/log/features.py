@@ -26,7 +26,7 @@ from typing import Any, Union, get_args, get_origin
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
-from consensus.commands.address import AssignAddress
+from consensus.commands.address import AnnounceHolder, AssignAddress
 from consensus.commands.alert_receiver import RecordSentAlerts
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
 from consensus.commands.app import ScaleApp, StartApp, StopApp
@@ -287,6 +287,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     FinishFailover: 4,
     ReportPool: 4,
     AssignAddress: 4,
+    AnnounceHolder: 4,
     ReportMirror: 4,
     ForgetMirrors: 4,
     ReportFence: 4,
@@ -426,6 +427,8 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.REBOOT_FAILED: 4,
     AlertKind.VOLUME_FULL: 4,
     AlertKind.COPY_LATE: 4,
+    AlertKind.ADDRESS_UNHELD: 4,
+    AlertKind.ADDRESS_CONTESTED: 4,
     AlertKind.COPY_MISSING: 4,
     AlertKind.FAILOVER_WAITS: 4,
 }

@@ -28,6 +28,7 @@ class FloatingAddress(Struct, frozen=True, kw_only=True, omit_defaults=True):
         router_id: the address's number in VRRP, which `apply` chooses.
         assigned_to: the node at which the provider was last seen to have the address.
         wanted_at: the node to which the leader is moving the address at the provider.
+        announced_at: the node that the last event named as the holder on a LAN. It may hold it no longer.
         suspended: whether the row comes from the backup of another cluster, which may still use the address. No node
             holds it until it is created again.
         created_at_s: in Unix seconds.
@@ -40,6 +41,7 @@ class FloatingAddress(Struct, frozen=True, kw_only=True, omit_defaults=True):
     router_id: int = 0
     assigned_to: str | None = None
     wanted_at: str | None = None
+    announced_at: str | None = None
     suspended: bool = False
     labels: dict[str, str] = field(default_factory=dict)
     created_at_s: float = 0.0

@@ -46,6 +46,8 @@ class AlertKind(enum.StrEnum):
     JOB_FAILED = "job-failed"
     REBOOT_FAILED = "reboot-failed"
     VOLUME_FULL = "volume-full"
+    ADDRESS_UNHELD = "address-unheld"
+    ADDRESS_CONTESTED = "address-contested"
     COPY_LATE = "copy-late"
     COPY_MISSING = "copy-missing"
     FAILOVER_WAITS = "failover-waits"

@@ -3,5 +3,6 @@
 service.py   installs and removes the systemd unit hivemind.service
 findings.py  what `hivemind doctor` reports; examination.py: looks at the machine for it, and protection.py at
              the daemon's OOM score and the reserve
+floating.py  finds and ends the node's keepalived
 firewall/    traces the packets of a node through this machine's firewall, for `doctor`
 """

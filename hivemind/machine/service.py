@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 import time
@@ -12,7 +13,8 @@ from pathlib import Path
 
 import trio
 
-from hivemind.config import DaemonConfig, load
+from hivemind.config import ConfigError, DaemonConfig, default_data_dir, load
+from hivemind.machine.floating import release_addresses
 from hivemind.node import engine_memory
 from hivemind.observability.service_manager import LEAVING
 from runtime.engine.docker_api import local_host
@@ -75,7 +77,7 @@ def install(config: Path) -> DaemonConfig:
 
 
 def uninstall() -> None:
-    """Stops the service and its DNS standby, and removes the unit. The settings and the data stay.
+    """Stops the service, its DNS standby and its keepalived, and removes the unit. The settings and the data stay.
 
     Waits for a node that leaves its cluster.
 
@@ -89,8 +91,19 @@ def uninstall() -> None:
         time.sleep(_LOOK_PAUSE_S)
     _systemctl("disable", "--now", NAME)
     trio.run(end_standby, socket_path())
+    release_addresses(_find_data_dir((UNITS / NAME).read_text()))
     (UNITS / NAME).unlink()
     _systemctl("daemon-reload")
+
+
+def _find_data_dir(unit_text: str) -> Path:
+    """Return the data-dir of the unit's daemon; the default one if its settings cannot be read."""
+    found = re.search(r"^ExecStart=.* --config (.+)$", unit_text, re.MULTILINE)
+    try:
+        config = None if found is None else Path(shlex.split(found[1])[0].replace("%%", "%").replace("$$", "$"))
+        return load({}, {}, config).data_dir
+    except (ConfigError, ValueError):
+        return default_data_dir()
 
 
 def runs_without_containers(settings: DaemonConfig) -> bool:

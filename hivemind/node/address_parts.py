@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 
 import trio
 
+from hivemind.cluster.orchestrator_deps import LeaderRaft
 from hivemind.node.core import NodeCore
 from hivemind.observability import service_manager
+from hivemind.orchestrator.address_watch import AddressWatch
 from runtime.addresses.holder import AddressHolder, Proxy
-from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.addresses.remains import find_folder
 from runtime.supervision.containment import contained
 from runtime.supervision.supervisor import Part
 
@@ -23,11 +26,12 @@ class AddressParts:
             with trio.move_on_after(core.config.leader_wait_s):
                 await caught_up()
 
-        folder = folder_of_node(core.identity.cluster_id, f"addresses-{core.node_id}")
+        folder = find_folder(core.identity.cluster_id, core.node_id)
         self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
+        self._watch = AddressWatch(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
 
     def list_parts(self) -> list[Part]:
-        return [Part("addresses", self.holder.run)]
+        return [Part("addresses", self.holder.run), Part("address-alerts", self._watch.run)]
 
     async def prepare_stop(self) -> None:
         """Hand the addresses over if the machine shuts down. A mere restart of the daemon moves nothing."""

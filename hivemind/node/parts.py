@@ -32,6 +32,7 @@ from hivemind.node.network_parts import NetworkParts
 from hivemind.node.node_metrics import make_metrics
 from hivemind.node.pipeline_parts import PipelineParts
 from hivemind.node.proxy_parts import ProxyParts
+from hivemind.observability.address_metrics import collect_address_metrics
 from hivemind.observability.export_metrics import of_exports
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
@@ -106,6 +107,7 @@ class Parts:
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
         self.exports = ExportParts(core, tracing, figures.render, self.containers.local, secrets, urls, caught_up)
+        figures.add("network", collect_address_metrics(self.addresses.holder.list_held))
         figures.add("health", of_exports(self.exports.on_nodes.here))
         deps = make_api_deps(
             core,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -36,7 +37,7 @@ class Controls:
 
     @property
     def is_open(self) -> bool:
-        return (self.path / vrrp.CHECK_FILE).exists()
+        return os.path.exists(self.path / vrrp.CHECK_FILE)
 
     def open(self) -> None:
         if not self.is_open:

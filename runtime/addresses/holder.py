@@ -28,6 +28,7 @@ from runtime.addresses.handover import TAKEOVER_S, Handover
 from runtime.addresses.keepalived import Keepalived, KeepalivedError, find_program
 from runtime.addresses.kernel import OwnAddress
 from runtime.addresses.listeners import AddressChanges
+from runtime.addresses.remains import release, remove_all
 from runtime.addresses.services import (
     ADDRESS_FORWARD,
     ADDRESS_MEET,
@@ -92,6 +93,7 @@ class AddressHolder:
         self._changes = AddressChanges(fsm)
         self._proxy = proxy
         self._caught_up = caught_up
+        self._folder = folder
         self._controls = Controls(folder)
         self._keepalived = Keepalived(folder.path)
         self._gateways = GatewayWatch(self._list_paths, self._write_weights)
@@ -186,13 +188,11 @@ class AddressHolder:
         return [node for node in list_candidates(self._fsm.state, row) if node.id != self._node_id]
 
     def _find_sites(self, own: Sequence[OwnAddress]) -> dict[str, Site]:
+        return {row.address: site for row in self._list_rows() if (site := self._find_site(row, own)) is not None}
+
+    def _find_site(self, row: FloatingAddress, own: Sequence[OwnAddress]) -> Site | None:
         state = self._fsm.state
-        floating = {*state.addresses, *self._instances}
-        found = {
-            row.address: find_site(row, own, state.nodes[self._node_id].facts.address, floating)
-            for row in self._list_rows()
-        }
-        return {address: site for address, site in found.items() if site is not None}
+        return find_site(row, own, state.nodes[self._node_id].facts.address, {*state.addresses, *self._instances})
 
     def _list_sources(self, own: Sequence[OwnAddress]) -> dict[str, str]:
         return {address: site.source for address, site in self._find_sites(own).items()}
@@ -256,7 +256,7 @@ class AddressHolder:
 
     async def _apply(self, nursery: trio.Nursery) -> None:
         if not self._keepalived.is_running():
-            await self._remove_orphans()
+            await self._release()
         self._start_handovers(nursery)
         instances = self._plan()
         if not instances:
@@ -279,6 +279,7 @@ class AddressHolder:
         state, instances = self._fsm.state, {}
         for address, site in self._find_sites(self._own).items():
             row, holding = state.addresses[address], find_holding(address, self._own)
+            # keepalived would take an address of the machine's own from it.
             if holding is not None and not holding.is_single:
                 continue
             if self._introduced.get(address) != site.source:
@@ -295,29 +296,21 @@ class AddressHolder:
         moving = (address for address, handover in self._handovers.items() if not handover.moved.is_set())
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
-    async def _remove_orphans(self) -> None:
-        """Remove the addresses that a killed keepalived has left, for which another node answers by now."""
-        await self._keepalived.stop()
-        ours = {*self._instances, *(row.address for row in _list_lan_rows(self._fsm.state) if not row.suspended)}
-        for each in self._own:
-            if each.ip in ours and each.is_single and each.interface != kernel.LOOPBACK:
-                log.warning("orphaned_address_removed", address=each.ip, interface=each.interface)
-                await trio.to_thread.run_sync(kernel.remove_address, each.ip, each.interface)
-                self._own = [other for other in self._own if other != each]
+    async def _release(self) -> None:
+        """End keepalived. If it was killed, remove its addresses, for which another node answers by now."""
+        ours = {*self._instances, *(row.address for row in self._list_rows())}
+        for orphan in await release(self._keepalived, ours):
+            log.warning("orphaned_address_removed", address=orphan.ip, interface=orphan.interface)
+        self._own = await trio.to_thread.run_sync(kernel.read_addresses)
 
     async def _end(self) -> None:
-        """Stop keepalived. Its files stay while a handover has connections, which keeps this part running."""
+        """End keepalived. Its files stay while a handover has connections, which keeps this part running."""
         if self._controls.is_open:
-            await self._remove_after_stop()
+            await self._release()
+            self._instances = {}
             await self._end_forwarding(math.inf)
             if all(handover.ended.is_set() for handover in self._handovers.values()):
                 self._controls.remove()
-
-    async def _remove_after_stop(self) -> None:
-        await self._keepalived.stop()
-        self._own = await trio.to_thread.run_sync(kernel.read_addresses)
-        await self._remove_orphans()
-        self._instances = {}
 
     def _expects_proxy(self) -> bool:
         if not has_domains(self._fsm.state):
@@ -413,7 +406,7 @@ class AddressHolder:
         if row is None:
             yield "the node is no candidate"
             return
-        site, holding = self._find_sites(own).get(address), find_holding(address, own)
+        site, holding = self._find_site(row, own), find_holding(address, own)
         if holding is not None and not holding.is_single:
             yield f"the machine has {holding.address} as an address of its own on {holding.interface}"
         if site is None:
@@ -464,14 +457,15 @@ class AddressHolder:
         await self.hand_over()
         async with self._updating:
             self._is_removed = True
-            self._instances = self._controls.load().instances
             for handover in self._handovers.values():
                 handover.scope.cancel()
                 await handover.ended.wait()
             try:
-                await self._end()
+                await remove_all(self._folder)
+                await self._end_forwarding(math.inf)
             except (NftError, OSError) as error:
                 log.warning("addresses_not_removed", reason=str(error))
+            self._instances = {}
 
 
 def _list_lan_rows(state: State) -> list[FloatingAddress]:

@@ -30,12 +30,15 @@ _GET_FLAGS, _RUNNING = 0x8913, 0x40
 
 
 class OwnAddress(Struct, frozen=True):
+    """`ip` is the text of `address` without its prefix length. Making it is slow, and each container has a link."""
+
     interface: str
     address: ipaddress.IPv4Interface | ipaddress.IPv6Interface
+    ip: str
 
-    @property
-    def ip(self) -> str:
-        return str(self.address.ip)
+    @classmethod
+    def make(cls, interface: str, address: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> OwnAddress:
+        return cls(interface, address, str(address.ip))
 
     @property
     def is_single(self) -> bool:
@@ -51,7 +54,7 @@ def read_addresses() -> list[OwnAddress]:
         fields = dict(attributes(body[rtnetlink.ADDRESS.size :]))
         if family in (socket.AF_INET, socket.AF_INET6) and index in names and not flags & _TENTATIVE:
             packed = fields.get(_IFA_LOCAL) or fields[_IFA_ADDRESS]
-            found.append(OwnAddress(names[index], ipaddress.ip_interface((packed, bits))))
+            found.append(OwnAddress.make(names[index], ipaddress.ip_interface((packed, bits))))
     return found
 
 

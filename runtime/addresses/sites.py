@@ -30,13 +30,11 @@ def find_site(
         floating: all floating addresses, none of which may be a source.
     """
     wanted = ipaddress.ip_address(row.address)
-    usable = [
-        each
-        for each in own
-        if each.address.version == wanted.version and each.interface != LOOPBACK and each.ip not in floating
-    ]
-    names = sorted({each.interface for each in usable})
-    links = [Link(name, b"", tuple(each.address for each in usable if each.interface == name)) for name in names]
+    usable: dict[str, list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]] = {}
+    for each in own:
+        if each.address.version == wanted.version and each.interface != LOOPBACK and each.ip not in floating:
+            usable.setdefault(each.interface, []).append(each.address)
+    links = [Link(name, b"", tuple(usable[name])) for name in sorted(usable)]
     link = choose_link(links, row.address, row.interface)
     if link is None:
         return None

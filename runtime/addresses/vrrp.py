@@ -1,8 +1,8 @@
 """The configuration of keepalived, and the priorities by which the candidates choose a holder (RFC 5798). Pure.
 
 All fit candidates have the same priority. A backup takes the address only from a holder with a lower one, so a node
-that returns moves nothing. Troubles lower the priority and never end the candidacy, so the least troubled node holds the
-address if none is fit.
+that returns moves nothing. Troubles lower the priority and never end the candidacy, so the least troubled node holds
+the address if none is fit.
 """
 
 from __future__ import annotations
@@ -107,8 +107,9 @@ def _render_instance(instance: Instance, folder: Path) -> str:
     is_ipv6 = ipaddress.ip_address(instance.address).version == 6
     # The kernel never chooses such an address as the source of the node's own connections.
     address = f"{instance.address}/128 preferred_lft 0" if is_ipv6 else f"{instance.address}/32"
-    # Without a peer, keepalived would use multicast, and disturb the LAN's other routers with the same id.
-    peers = "".join(f"    {peer}\n" for peer in instance.peers or ("::1" if is_ipv6 else "127.0.0.1",))
+    # Without a peer, keepalived would use multicast, and disturb the LAN's other routers with the same id. So a lone
+    # candidate sends to itself, and discards those adverts by their hop limit, which is 255.
+    peers = "".join(f"    {peer}\n" for peer in instance.peers or (f"{instance.source} max_ttl 1",))
     return f"""\
 track_file weight_{name} {{
   file "{folder / name_weight_file(instance.address)}"

@@ -19,6 +19,7 @@ from hivemind.machine.findings import VRRP, Finding, Level, Port
 from hivemind.machine.firewall import iptables, nftables
 from hivemind.machine.firewall.findings import Door, OverlayPaths, judge
 from hivemind.machine.firewall.rules import Field, Match, Network, Table, parse_network
+from hivemind.machine.floating import runs_keepalived
 from hivemind.own_address import find_link, own_address
 from runtime.network.overlay import netlink_reader, ranges
 from runtime.network.overlay.errors import OverlayError
@@ -107,7 +108,7 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
             seeds.append(parse_network(host))
     senders = tuple(seed for seed in seeds if seed.version == own.version)
     yield Door(users="other nodes", ports=tuple(between), link=link, address=own, senders=senders)
-    if _runs_keepalived(config.data_dir):
+    if runs_keepalived(config.data_dir):
         users = "other holders of floating addresses"
         yield Door(users=users, ports=(VRRP,), link=link, address=own, senders=senders)
     yield Door(users="clients of the API", ports=((config.api_port, "tcp"),), link=link, address=own)
@@ -120,14 +121,6 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
         link=find_link(public) or link,
         address=parse_network(public),
         if_closed=Level.PROBLEM if proxied else Level.NOTE,
-    )
-
-
-def _runs_keepalived(data_dir: Path) -> bool:
-    """Return whether the node has started keepalived, as it does for floating addresses on a LAN."""
-    return any(
-        process.info["name"] == "keepalived" and f"{data_dir.absolute()}/" in " ".join(process.info["cmdline"] or ())
-        for process in psutil.process_iter(["name", "cmdline"])
     )
 
 

@@ -336,7 +336,7 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
     add_link()
     sh(closing)
     assert "VRRP" not in str(examine())
-    monkeypatch.setattr(reading, "_runs_keepalived", lambda _: True)
+    monkeypatch.setattr(reading, "runs_keepalived", lambda _: True)
     [advice] = [advice for _, text, advice in summarise(examine()) if "drops VRRP from other holders" in text]
     sh(advice.split("`")[1])
     assert "VRRP" not in str(summarise(examine()))
@@ -349,5 +349,5 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
 def test_vrrp_is_opened_in_the_words_of_the_firewall(ruleset, command, monkeypatch):
     add_link()
     load(ruleset)
-    monkeypatch.setattr(reading, "_runs_keepalived", lambda _: True)
+    monkeypatch.setattr(reading, "runs_keepalived", lambda _: True)
     assert [command in advice for _, text, advice in summarise(examine()) if "VRRP" in text] == [True]

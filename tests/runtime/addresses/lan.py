@@ -34,7 +34,7 @@ from runtime.network.namespaces import in_new_network
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import FakeChannel, PeerNet
 
-V4, V6 = "192.0.2.50", "2001:db8::50"
+V4, V6 = "198.18.0.50", "2001:db8::50"
 PORT = 8080
 _PATIENCE_S = 40
 _NAMESPACE = contextvars.ContextVar("namespace")
@@ -108,10 +108,10 @@ class StandInProxy:
 
 
 class Host:
-    """A machine at 192.0.2.`number` and 2001:db8::`number`."""
+    """A machine at 198.18.0.`number` and 2001:db8::`number`."""
 
     def __init__(self, lan, name, number):
-        self._lan, self.name, self.address = lan, name, f"192.0.2.{number}"
+        self._lan, self.name, self.address = lan, name, f"198.18.0.{number}"
         self.namespace = in_new_network(lambda: os.open("/proc/thread-self/ns/net", os.O_RDONLY))
         self.folder = Path(f"/dev/shm/hivemind-test-{os.getpid()}-addresses-{name}")
         self.keepalived = Keepalived(self.folder)

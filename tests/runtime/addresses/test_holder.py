@@ -8,12 +8,16 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from consensus.commands import DeleteAddress
+from consensus.commands import DeleteAddress, LabelNode
 from consensus.model.setting import Setting
 from consensus.queries.domains import API_DOMAIN
+from runtime.addresses import connections, keepalived
 from runtime.addresses import holder as holder_module
-from runtime.addresses import keepalived
+from runtime.addresses.probe import probe
+from runtime.addresses.remains import remove_all
 from runtime.addresses.services import ADDRESS_PROBE, AddressStatus, ProbeRequest
+from runtime.addresses.sites import Site
+from runtime.data_mounts.memory_folder import MemoryFolder
 from tests.runtime.addresses.lan import PORT, V4, V6, ask_name, open_lan, until
 from tests.runtime.network.conftest import own_network  # noqa: F401
 
@@ -126,8 +130,8 @@ async def test_new_nodes_new_addresses_and_restarts_of_the_daemon_move_nothing(l
             first.start_daemon()
             await lan.hear_adverts(lan.nodes[2], 5)
             assert [host.count_elections() for host in lan.nodes] == [2, 0, 0]
-            await lan.create("192.0.2.51")
-            await lan.wait_for_holder("192.0.2.51")
+            await lan.create("198.18.0.51")
+            await lan.wait_for_holder("198.18.0.51")
         assert list(answers) == [first.name]
         assert (first.folder / "vrrp.pid").read_text() == pid
 
@@ -141,7 +145,7 @@ async def test_a_partition_ends_with_one_holder_that_clients_know(lan_of):
         for cut_off in lan.nodes:
             lan.sh(f"ip link set {cut_off.name} master apart")
             await until(lambda: all(host.holds(V4) and host.holds(V6) for host in lan.nodes), "two holders")
-            weight = cut_off.folder / "weight_192_0_2_50"
+            weight = cut_off.folder / "weight_198_18_0_50"
             await until(lambda weight=weight: int(weight.read_text()) < 0, "a lost router")
             assert "router" in (await cut_off.ask_status())[V4].problem
             lan.sh(f"ip link set {cut_off.name} master lan")
@@ -227,6 +231,102 @@ async def test_only_nodes_with_the_label_take_part(lan_of):
         assert await lan.wait_for_holder(V4) is edge
         assert not lan.nodes[0].folder.exists()
         assert await lan.nodes[0].ask_status() == {}
+
+
+@soak
+async def test_a_machine_keeps_an_address_of_its_own(lan_of):
+    async with lan_of(0) as lan:
+        await lan.create(V4, V6)
+        host = await lan.add_node()
+        host.sh(f"ip address add {V4}/24 dev eth0")
+        await lan.wait_for_holder(V6)
+        assert "an address of its own" in (await host.ask_status())[V4].problem
+        with host.inside():
+            await host.holder.remove()
+        assert (host.holds(V4), host.holds(V6)) == (True, False)
+
+
+@soak
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_an_uninstallation_ends_keepalived(lan_of, is_killed):
+    async with lan_of(1) as lan:
+        await lan.create(V4, V6)
+        await lan.wait_for_holder(V4)
+        host = await lan.wait_for_holder(V6)
+        await host.stop_daemon()
+        if is_killed:
+            host.kill_keepalived()
+        with host.inside():
+            await remove_all(MemoryFolder(host.folder))
+        assert not any((host.holds(V4), host.holds(V6), host.folder.exists(), host.keepalived.is_running()))
+
+
+@soak
+async def test_a_holder_that_loses_its_label_hands_over(lan_of):
+    async with lan_of(2) as lan:
+        for host in lan.nodes:
+            await lan.cluster.do(LabelNode(host.name, {"edge": "yes"}))
+        await lan.create(V4, node_selector={"edge": "yes"})
+        await lan.wait_until_fit(V4)
+        first = await lan.wait_for_holder(V4)
+        async with await lan.connect(V4) as lasting:
+            await lan.cluster.do(LabelNode(first.name, {}))
+            second = await lan.wait_for_holder(V4, but=[first])
+            await until(lambda: not first.keepalived.is_running(), "the end of keepalived")
+            assert (await ask_name(lasting), await lan.ask(V4)) == (first.name, second.name)
+        await until(lambda: not first.folder.exists(), "no files")
+
+
+@soak
+async def test_a_former_holder_whose_daemon_dies_loses_the_address_by_itself(lan_of, monkeypatch):
+    monkeypatch.setattr("runtime.addresses.connections.LEASE_S", 2)
+    async with lan_of(1) as lan:
+        (host,) = lan.nodes
+        with host.inside():
+            await connections.linger(V4, Site("eth0", host.address))
+        assert any(each.ip == V4 for each in host.list_addresses())
+        with lan.client.inside():
+            assert (await probe(ProbeRequest(V4))).used_by == ""
+        await until(lambda: all(each.ip != V4 for each in host.list_addresses()), "the end of the lease")
+
+
+@soak
+async def test_a_lone_candidate_sends_no_adverts(lan_of):
+    async with lan_of(1) as lan:
+        lan.sh(
+            "nft 'table bridge tap { counter adverts {}; chain arriving {"
+            " type filter hook prerouting priority 0; meta l4proto 112 counter name adverts; }; }'"
+        )
+        await lan.create(V4, V6)
+        await lan.wait_for_holder(V4)
+        host = await lan.wait_for_holder(V6)
+        assert await lan.ask(V4) == await lan.ask(V6) == host.name
+        assert "packets 0 " in lan.sh("nft list counter bridge tap adverts")
+
+
+@soak
+async def test_another_keepalived_with_the_same_router_id_is_left_alone(lan_of, tmp_path):
+    """It uses multicast and a higher priority, on a node's own machine."""
+    other, config = "198.18.0.99", "vrrp_instance own {\n interface eth0\n virtual_router_id 50\n priority 200\n"
+    (folder := tmp_path / "own").mkdir()
+    own = keepalived.Keepalived(folder)
+    async with lan_of(2) as lan:
+        host = lan.nodes[0]
+        try:
+            with host.inside():
+                await own.use(f"{config} virtual_ipaddress {{\n {other}\n }}\n}}\n")
+            await lan.create(V4)
+            assert lan.cluster.fsm.state.addresses[V4].router_id == 50
+            await lan.wait_until_fit(V4)
+            assert await lan.wait_for_holder(other) is host
+            await lan.drain(first := await lan.wait_for_holder(V4))
+            await lan.wait_for_holder(V4, but=[first])
+            await lan.cluster.do(DeleteAddress(V4))
+            await until(lambda: not host.folder.exists(), "the end of keepalived")
+            assert host.holds(other)
+            assert (folder / "keepalived.log").read_text().count("Entering MASTER") == 1
+        finally:
+            await own.stop()
 
 
 async def test_a_node_without_keepalived_or_a_subnet_says_so(lan_of, monkeypatch):

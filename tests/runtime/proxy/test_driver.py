@@ -38,6 +38,7 @@ from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
 from tests.support.certificates import self_signed
+from tests.support.waiting import wait_until_async
 
 pytestmark = pytest.mark.haproxy
 SHOP = "shop.example.com"
@@ -429,3 +430,20 @@ async def test_a_route_that_haproxy_refuses_is_left_out_alone_at_a_cold_start(tm
         assert condition.message.startswith(f"{SHOP}: route /admin is left out: haproxy refuses it: ")
         await _issue(net, self_signed(SHOP))
         await net.answers("n1", "a", path="/admin")
+
+
+async def test_open_connections_end_with_a_response_after_a_handover(tmp_path: Path) -> None:
+    """The client then connects anew, and so reaches the successor of a floating address."""
+    async with proxies(tmp_path) as net, httpx2.AsyncClient(timeout=30, trust_env=False) as client:
+        first, _ = await net.deploy(web())
+        await net.running(first, await net.container("a"))
+        await net.answers("n1", "a")
+
+        async def is_closed() -> bool:
+            answer = await client.get(f"http://{net.addresses['n1']}:{net.ports.http_port}/", headers={"host": SHOP})
+            assert answer.text == "a"
+            return bool(answer.headers.get("connection") == "close")
+
+        assert not await is_closed()
+        net.drivers["n1"].end_keep_alives()
+        await wait_until_async(is_closed, 60, "a response that ends the connection")

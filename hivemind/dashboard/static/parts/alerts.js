@@ -33,6 +33,8 @@ export const REMEDIES = {
   "part-failed": ["Correct or delete the object that the alert names. The node's log has the traceback for a bug report.", ""],
   "port-closed": ["Another program uses the port. Stop it, or publish another port.", "nodes"],
   "no-isolation": ["Load the kernel module br_netfilter on the machine, and install nftables.", "nodes"],
+  "address-unheld": ["Install keepalived on the candidates, or connect one of them to the address's network.", "network/addresses"],
+  "address-contested": ["Let the firewalls pass VRRP, IP protocol 112, between the nodes.", "network/addresses"],
   "domains-closed": ["Install HAProxy on the machine, or free its ports 80 and 443.", "nodes"],
   "certificate-problem": ["Point the domain's DNS records at the nodes and open port 80, or upload a certificate.", "certificates"],
   "machine-failed": ["Check the cloud provider's error message.", "machines"],

@@ -1,0 +1,24 @@
+"""The metrics of the floating addresses on LANs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.metrics_core import Metric
+
+from hivemind.observability.metrics import Source
+
+
+def collect_address_metrics(list_held: Callable[[], Iterable[tuple[str, bool]]]) -> Source:
+    """`list_held` returns the addresses that this node is a candidate for, each with whether it holds it."""
+
+    def collect() -> Iterator[Metric]:
+        held = GaugeMetricFamily(
+            "hivemind_floating_address_held", "Whether this node holds a floating address", labels=["address"]
+        )
+        for address, is_held in list_held():
+            held.add_metric([address], int(is_held))
+        yield held
+
+    return collect

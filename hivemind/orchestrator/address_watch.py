@@ -1,0 +1,152 @@
+"""Asks the candidates who holds each floating address on a LAN, while this node leads, and reports what it sees.
+
+The nodes choose the holder among themselves. The leader only turns their answers into events and alerts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+
+import structlog
+import trio
+
+from consensus.commands import AnnounceHolder, AnyCommand, ResolveAlert
+from consensus.log.errors import ConsensusError
+from consensus.model.address import FloatingAddress
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.node import NodeStatus, name_nodes
+from consensus.queries.addresses import list_candidates
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from runtime.addresses.listeners import AddressChanges
+from runtime.addresses.services import ADDRESS_STATUS, AddressStatus
+from runtime.container_access import GatewayError
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+LOOK_S = 2.0
+LASTING_S = 10.0
+"""How long a problem must be seen before its alert. The nodes answer at different moments, so a move can look like no
+holder, or like two."""
+_KINDS = (AlertKind.ADDRESS_UNHELD, AlertKind.ADDRESS_CONTESTED)
+_REASONS = 3
+
+Answers = Mapping[str, Mapping[str, AddressStatus]]
+"""By node id and address. Nodes that have not answered are missing."""
+
+
+def list_watched(state: State) -> list[FloatingAddress]:
+    return [row for _, row in sorted(state.addresses.items()) if row.provider is None and not row.suspended]
+
+
+class Observer:
+    """Remembers since when it has seen each problem. Pure."""
+
+    def __init__(self) -> None:
+        self._since_s: dict[tuple[AlertKind, str], float] = {}
+
+    def plan(self, state: State, answers: Answers, now_s: float, wall_s: float) -> list[AnyCommand]:
+        """Return the commands for one round of answers. `wall_s` is Unix time."""
+        rows, before, self._since_s = list_watched(state), self._since_s, {}
+        watched = {row.address for row in rows}
+        commands: list[AnyCommand] = [
+            ResolveAlert(alert.id)
+            for _, alert in sorted(state.alerts.items())
+            if alert.kind in _KINDS and alert.subject not in watched
+        ]
+        for row in rows:
+            found = {node_id: each[row.address] for node_id, each in answers.items() if row.address in each}
+            holders = sorted(node_id for node_id, status in found.items() if status.held)
+            if len(holders) == 1 and holders[0] != row.announced_at:
+                commands.append(AnnounceHolder(row.address, holders[0]))
+            for kind, message in _judge(state, row, found, holders):
+                problem = Problem(Severity.CRITICAL, f"address/{row.address}", message) if message else None
+                if problem is not None:
+                    self._since_s[kind, row.address] = since_s = before.get((kind, row.address), now_s)
+                    if now_s - since_s < LASTING_S:
+                        continue
+                commands += update(state, kind, row.address, problem, wall_s, refresh=True)
+        return commands
+
+
+def _judge(
+    state: State, row: FloatingAddress, found: Mapping[str, AddressStatus], holders: list[str]
+) -> Iterator[tuple[AlertKind, str]]:
+    """Yield the message for each kind of alert: "" if it does not apply, and nothing if the answers do not tell."""
+    contested = (
+        f"nodes {name_nodes(holders)} hold floating address {row.address} at the same time, so connections break."
+        " A firewall may drop VRRP (IP protocol 112) between them, or they are not on the same LAN"
+    )
+    yield AlertKind.ADDRESS_CONTESTED, contested if len(holders) > 1 else ""
+    candidates = list_candidates(state, row)
+    silent = [node for node in candidates if node.id not in found]
+    # keepalived outlives its daemon. A fit node that has not taken the address hears such a holder.
+    may_be_held = any(not each.problem for each in found.values()) or any(
+        node.status is NodeStatus.RESTARTING for node in silent
+    )
+    if holders:
+        yield AlertKind.ADDRESS_UNHELD, ""
+    elif not candidates:
+        yield (
+            AlertKind.ADDRESS_UNHELD,
+            f"no node holds floating address {row.address}: none has its node labels",
+        )
+    elif not (silent and may_be_held):
+        reasons = [f"{node_id}: {each.problem}" for node_id, each in sorted(found.items()) if each.problem][:_REASONS]
+        reasons += [f"no answer from {name_nodes(node.id for node in silent)}"] if silent else []
+        who = "no node that answers" if silent else "no node"
+        why = "; ".join(reasons) or "keepalived runs, but has not taken it"
+        yield AlertKind.ADDRESS_UNHELD, f"{who} holds floating address {row.address}: {why}"
+
+
+class AddressWatch:
+    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+
+    def __init__(
+        self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
+    ) -> None:
+        self._fsm = fsm
+        self._changes = AddressChanges(fsm)
+        self._proposer = proposer
+        self._raft = raft
+        self._nodes = nodes
+        self._wall_s = wall_s
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(self._raft, self._lead)
+
+    async def _lead(self, term: int) -> None:
+        observer = Observer()
+        while True:
+            changed, answers = self._changes.watch(), await self._ask()
+            commands = observer.plan(self._fsm.state, answers, trio.current_time(), self._wall_s())
+            try:
+                for command in commands:
+                    await self._proposer.propose(command)
+            except ConsensusError as error:
+                log.info("address_report_delayed", reason=str(error))
+            if commands or list_watched(self._fsm.state):
+                await trio.sleep(LOOK_S)
+            else:
+                await changed.wait()
+
+    async def _ask(self) -> Answers:
+        state, answers = self._fsm.state, dict[str, dict[str, AddressStatus]]()
+
+        async def ask(node_id: str) -> None:
+            try:
+                answers[node_id] = await self._nodes.call(node_id, ADDRESS_STATUS, None)
+            except GatewayError as error:
+                log.debug("addresses_not_reported", node=node_id, reason=str(error))
+
+        candidates = (node for row in list_watched(state) for node in list_candidates(state, row))
+        async with trio.open_nursery() as nursery:
+            for node_id in sorted({node.id for node in candidates if node.status is not NodeStatus.LOST}):
+                nursery.start_soon(ask, node_id)
+        return answers

@@ -1,0 +1,34 @@
+"""What a node's daemon leaves running for its floating addresses, as other programs of the machine see it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import trio
+
+from runtime.addresses import kernel
+from runtime.addresses.controls import Controls
+from runtime.addresses.keepalived import Keepalived
+from runtime.data_mounts.memory_folder import MemoryFolder, folder_of_node
+
+
+def find_folder(cluster_id: str, node_id: str) -> MemoryFolder:
+    return folder_of_node(cluster_id, f"addresses-{node_id}")
+
+
+async def release(keepalived: Keepalived, addresses: Collection[str]) -> list[kernel.OwnAddress]:
+    """End keepalived, and remove and return those of `addresses` that it has left behind. Raises OSError."""
+    await keepalived.stop()
+    own = await trio.to_thread.run_sync(kernel.read_addresses)
+    orphans = [each for each in own if each.ip in addresses and each.is_single and each.interface != kernel.LOOPBACK]
+    for each in orphans:
+        await trio.to_thread.run_sync(kernel.remove_address, each.ip, each.interface)
+    return orphans
+
+
+async def remove_all(folder: MemoryFolder) -> None:
+    """Remove keepalived, its addresses and its files, after the daemon has ended for good. Raises OSError."""
+    controls = Controls(folder)
+    if controls.is_open:
+        await release(Keepalived(folder.path), controls.load().instances)
+        controls.remove()

@@ -1,0 +1,72 @@
+"""The interface, the source and the peers for an address, and the order of the priorities."""
+
+from __future__ import annotations
+
+import ipaddress
+import itertools
+
+import pytest
+
+from consensus.model.address import FloatingAddress
+from consensus.model.node import Node, NodeFacts
+from runtime.addresses import vrrp
+from runtime.addresses.kernel import OwnAddress
+from runtime.addresses.sites import Site, find_site, list_peers
+from runtime.addresses.vrrp import Weight
+
+OWN = [
+    OwnAddress.make(interface, ipaddress.ip_interface(address))
+    for interface, address in [
+        ("lo", "127.0.0.1/8"),
+        ("eth0", "10.1.0.9/32"),
+        ("eth0", "10.2.0.7/24"),
+        ("eth0", "10.1.0.7/24"),
+        ("eth0", "2001:db8::7/64"),
+        ("eth0", "fe80::7/64"),
+        ("wg0", "10.9.0.7/24"),
+    ]
+]
+
+
+@pytest.mark.parametrize(
+    ("address", "interface", "advertised", "site"),
+    [
+        ("10.1.0.50", None, "10.9.0.7", Site("eth0", "10.1.0.7")),
+        ("10.1.0.50", None, "10.2.0.7", Site("eth0", "10.2.0.7")),
+        ("2001:db8::50", None, "10.9.0.7", Site("eth0", "fe80::7")),
+        ("2001:db8::50", None, "2001:db8::7", Site("eth0", "2001:db8::7")),
+        ("203.0.113.5", "eth0", "10.9.0.7", Site("eth0", "10.2.0.7")),
+        ("203.0.113.5", None, "10.9.0.7", None),
+        ("2001:db8::50", "wg0", "10.9.0.7", None),
+        ("10.1.0.50", "lo", "10.9.0.7", None),
+    ],
+)
+def test_the_source_is_a_lasting_address_of_the_same_link_and_version(address, interface, advertised, site):
+    row = FloatingAddress(address=address, interface=interface)
+    assert find_site(row, OWN, advertised, {"10.1.0.9"}) == site
+
+
+@pytest.mark.parametrize(
+    ("advertised", "told", "peers"),
+    [
+        ("10.1.0.8", None, ("10.1.0.8",)),
+        ("10.9.0.8", None, ()),
+        ("10.9.0.8", "10.1.0.8", ("10.1.0.8",)),
+        ("node.example.com", None, ()),
+        ("2001:db8::8", None, ()),
+        ("10.9.0.8", "10.1.0.8 }\nnotify /bin/sh", ()),
+        ("10.1.0.7", None, ()),
+    ],
+)
+def test_peers_are_addresses_on_the_link(advertised, told, peers):
+    node = Node(id="b", facts=NodeFacts(address=advertised, api_port=1, peer_port=2), status_since_s=0, joined_at_s=0)
+    sources = {} if told is None else {"b": {"10.1.0.50": told}}
+    assert list_peers("10.1.0.50", Site("eth0", "10.1.0.7"), [node], sources, OWN) == peers
+
+
+def test_a_trouble_outweighs_all_lesser_ones_and_no_sum_is_cut_off():
+    troubles = [Weight.NO_PROXY, Weight.NO_GATEWAY, Weight.NO_DAEMON, Weight.UNWILLING]
+    priorities = [vrrp._PRIORITY + sum(each) for each in itertools.product(*((weight, 0) for weight in troubles))]
+    assert priorities == sorted(set(priorities))
+    assert priorities[0] >= 1
+    assert priorities[-1] + Weight.SUCCESSOR <= 254
