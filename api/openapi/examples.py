@@ -220,7 +220,7 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     NamespaceItem: _NAMESPACE,
     VulnerabilityException: _EXCEPTION,
     NodePool: {"name": "workers", "min": 1, "max": 5, "provider": "aws", "instance_type": "t3.large"},
-    NewAddressBody: {"address": "192.168.1.50", "node_selector": {"role": "edge"}},
+    NewAddressBody: {"address": "198.51.100.50", "node_selector": {"role": "edge"}},
     RebootBody: {"nodes": ["node-2"], "dry_run": True},
     CloudProvider: {"name": "aws", "provider_type": "aws", "region": "eu-central-1", "secret": "aws-key"},
     AlertReceiver: {"name": "ops", "min_severity": "warning", "webhook": {"url": "https://example.com/alerts"}},

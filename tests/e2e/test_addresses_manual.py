@@ -40,7 +40,7 @@ def test_the_manual_is_followed_and_used_addresses_are_refused(tmp_path: Path) -
             lab.place.gateway: "the machine with the hardware address",
             cluster.node(2).address: "belongs to node",
             f"{lab.place.network}.255": "the broadcast address",
-            "192.0.2.50": "no interface with a subnet",
+            "198.51.100.50": "no interface with a subnet",
         }
         for refused, reason in refusals.items():
             done = cluster.cli(1, "address", "create", refused)
