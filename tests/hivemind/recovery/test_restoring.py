@@ -71,7 +71,7 @@ EMPTIED = {
     "storage_pools",
     "reboots",
 }
-CHANGED = {"tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"}
+CHANGED = {"addresses", "tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"}
 
 
 def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration, State]:
