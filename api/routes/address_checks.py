@@ -9,6 +9,7 @@ import trio
 from api.containers.each_node import ask_nodes, call_nodes
 from api.deps import Deps
 from api.http.errors import Conflict, InvalidRequest, Unavailable, translate_refusal
+from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.address import FloatingAddress
 from consensus.model.node import NodeStatus, name_nodes
 from consensus.queries.addresses import check_new_address, list_candidates
@@ -36,9 +37,14 @@ async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[
     if not candidates:
         labels = ", ".join(f"{key}={value}" for key, value in row.node_selector.items())
         raise InvalidRequest(f"node_selector: expected labels that a node has, but none has {labels[:200]}")
-    if row.provider is not None:
-        await deps.cloud.check_address(row)
-    reasons = {} if row.provider is not None else await _probe_lan(deps, state, row, candidates)
+    reasons: dict[str, str] = {}
+    if row.provider is None:
+        reasons = await _probe_lan(deps, state, row, candidates)
+    else:
+        try:
+            await deps.cloud.check_address(row)
+        except CloudRefusal as error:
+            raise InvalidRequest(str(error)) from error
     warnings = [f"some nodes cannot hold the address now: {_join_reasons(reasons)}"] if reasons else []
     if len(able := [each for each in candidates if each not in reasons]) == 1:
         warnings.append(f"only {able[0]} can hold the address, so it does not survive that node")

@@ -9,8 +9,10 @@ import trio
 from msgspec.structs import replace
 
 from api.deps import MemberView
+from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus import commands
 from consensus.log.features import LEVEL
+from consensus.model.cloud_provider import CloudProvider
 from runtime.addresses.services import AddressStatus, ProbeRequest, ProbeResult
 from tests.api.conftest import Client, World
 
@@ -196,3 +198,25 @@ async def test_a_suspended_address_is_probed_again(world: Any, admin: Any) -> No
     world.addresses.results.clear()
     assert (await create(admin))[0] == 201
     assert (await admin.get(f"/addresses/{ADDRESS}"))["status"] == "held"
+
+
+async def test_a_provider_decides_about_its_addresses(world: Any, admin: Any) -> None:
+    await world.propose(commands.CreateCloudProvider(CloudProvider(name="aws", provider_type="aws", region="r")))
+    body, path = {"address": "203.0.113.9", "provider": "aws"}, "/addresses/203.0.113.9"
+    for error, expected in ((CloudRefusal("the account has no such address"), 400), (CloudAway("timeout"), 503)):
+        world.cloud.refuses = error
+        assert (await create(admin, **body))[0] == expected
+    world.cloud.refuses = None
+    assert ((await create(admin, **body))[0], world.addresses.probes) == (201, [])
+
+    async def show(assigned_to: str | None, wanted_at: str | None) -> tuple[str, list[str], str]:
+        await world.propose(
+            commands.AssignAddress(address=body["address"], assigned_to=assigned_to, wanted_at=wanted_at)
+        )
+        item = await admin.get(path)
+        return item["status"], item["holders"], item["message"]
+
+    assert await show(None, "node-2") == ("unheld", [], "moving to node-2 at provider aws")
+    assert await show("node-2", "node-2") == ("held", ["node-2"], "")
+    world.addresses.silent = {"node-2"}
+    assert await show("node-2", "node-3") == ("unknown", [], "moving to node-3 at provider aws")
