@@ -275,8 +275,10 @@ class Watcher:
 
     def _read_log(self, record: Record, output: str) -> tuple[str, ...]:
         """Return the last lines of the daemon since the swap began, and then those of `output`."""
-        options = ["--since", f"@{int(record.began_at_s)}", "--lines", str(_LOG_LINES), "--output", "cat", "--quiet"]
+        # With --since, journalctl's --lines would give the first lines.
+        options = ["--since", f"@{int(record.began_at_s)}", "--output", "cat", "--quiet"]
         try:
+            self._host.run("journalctl", "--sync", timeout_s=10.0)
             journal = self._host.run("journalctl", "--unit", SERVICE, *options, timeout_s=10.0)
         except SwapError as error:
             journal = f"the journal cannot be read: {error}"

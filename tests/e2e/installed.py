@@ -101,7 +101,7 @@ def open_cluster(size: int, archive: Path, *, docker: bool = False) -> Iterator[
             else:
                 entry = f"join: {first.address}\ntoken: {_read_token(first)}\n"
                 _copy_program(first, machine)
-            (machine.root / "root/config.yaml").write_text(engine + entry)
+            (machine.root / "root/config.yaml").write_text(f"name: {machine.name}\n{engine}{entry}")
             install(machine, archive, "--config config.yaml")
             if machine is first:
                 _log_in(first)
