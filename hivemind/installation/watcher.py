@@ -206,12 +206,13 @@ class Watcher:
                 record = self._judge(record)
             if record is not None and record.state == ROLLING_BACK:
                 record = self._roll_back(record)
-            if record is not None and record.state == CONFIRMED:
-                self._remove_other_programs(record)
             self._host.run("systemctl", "disable", WATCHER)
             (self._host.units / WATCHER).unlink(missing_ok=True)
             (self._folder / HEARTBEAT).unlink(missing_ok=True)
             self._host.run("systemctl", "daemon-reload")
+            # Last, so that a folder that cannot be removed does not keep the unit starting again.
+            if record is not None and record.state == CONFIRMED:
+                self._remove_other_programs(record)
 
     def wait(self) -> Record:
         """Return the swap when it has ended."""
@@ -220,7 +221,9 @@ class Watcher:
             is_watched = self._is_watching()
             record = read_record(self._folder)
             if record is not None and record.is_final:
-                return record
+                # The next command of a script must not find the watcher still cleaning up.
+                with self._lock():
+                    return record
             if record is None or not is_watched:
                 raise SwapError(f"the upgrade was ended from outside: see `journalctl -u {WATCHER}`")
             self._host.pause()

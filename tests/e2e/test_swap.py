@@ -64,7 +64,9 @@ def read_state(machine):
 
 def read_level(machine):
     token = "Authorization: Bearer $(cat .hivemind/token)"
-    return json.loads(machine.shell(f'curl -fsSk -H "{token}" https://localhost:4483/api/cluster'))["data"]["feature_level"]
+    return json.loads(machine.shell(f'curl -fsS -H "{token}" http://localhost:4483/api/cluster'))["data"][
+        "feature_level"
+    ]
 
 
 def has_heartbeat(machine):
