@@ -1,4 +1,4 @@
-"""`hivemind node reboot` on three installed machines, under requests to their floating address.
+"""`hivemind node reboot` on installed machines with systemd and Docker.
 
 The machines are pid namespaces, in which `systemctl reboot` ends only the namespace's own first process.
 """
@@ -16,6 +16,7 @@ from tests.e2e.test_cluster_upgrade import DOMAIN, deploy_web, read
 from tests.lab.debian import Machine
 from tests.support.cluster import API_PORT, PROGRAM, clean_environment
 from tests.support.constant_requests import Requests
+from tests.support.images import write_busybox_archive
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -42,13 +43,18 @@ def test_no_request_fails_while_all_machines_reboot(tmp_path: Path) -> None:
         assert [machine.boots for machine in lab.machines] == [2, 2, 2]
         assert not requests.problems
         assert len(requests.answers) > 2, "replicas were replaced"
-        assert [(node["status"], node["maintenance"]) for node in read(first, "node ls")["nodes"]] == [
-            ("ready", False)
-        ] * 3
+        assert [(node["status"], node["maintenance"]) for node in read(first, "node ls")] == [("ready", False)] * 3
 
+
+def test_a_lone_machine_reboots_only_with_a_gap_and_keeps_its_data(tmp_path: Path) -> None:
+    with open_cluster(1, pack_checkout(tmp_path), docker=True) as lab:
+        machine, archive = lab.machine(1), write_busybox_archive(tmp_path)
+        machine.copy(archive, "/root")
+        machine.shell(f"docker load -i {archive.name}")
         write = "sh -c 'echo started >> /data/starts; exec sleep 3600'"
-        first.shell(f"hivemind run --name db --stop-grace-period 1s -v data:/data busybox:local {write}")
-        home = next(machine for machine in lab.machines if machine.shell("docker ps -q --filter name=db-"))
-        assert (reboot(first, tmp_path, home.name), home.boots) == (7, 2)
-        assert (reboot(first, tmp_path, home.name, "--accept-gap"), home.boots) == (0, 3)
-        assert home.shell("docker exec $(docker ps -q --filter name=db-) cat /data/starts").split() == ["started"] * 2
+        machine.shell(f"hivemind run --name db --stop-grace-period 1s -v data:/data busybox:local {write}")
+
+        assert (reboot(machine, tmp_path, "--all"), machine.boots) == (7, 1)
+        assert (reboot(machine, tmp_path, "--all", "--accept-gap"), machine.boots) == (0, 2)
+        starts = machine.shell("docker exec $(docker ps -q --filter label=hivemind.app=db) cat /data/starts")
+        assert starts.split() == ["started"] * 2
