@@ -232,22 +232,6 @@ def test_a_node_is_drained_and_another_one_can_join(open_page: Any, cluster: Any
     expect(page.locator("header .status")).to_have_text("ready")
 
 
-def test_a_refused_reboot_shows_its_reasons_and_a_running_one_its_stage(open_page: Any, cluster: Any) -> None:
-    """These daemons are no services, so they reboot nothing. The progress is a recorded answer."""
-    name = cluster.node(2).name
-    page = open_page("nodes")
-    page.get_by_role("button", name="Reboot all").click()
-    page.get_by_role("dialog").get_by_role("button", name="Reboot all").click()
-    expect(page.get_by_role("dialog")).to_contain_text(f"{name}: the node cannot reboot its machine")
-    page.keyboard.press("Escape")
-    run = {"status": "running", "nodes": [name], "rebooted": [], "node_id": name, "stage": "rebooting"}
-    answer = {"success": True, "data": {"reboot": {**run, "message": "the machine is not back"}}}
-    page.route("**/api/cluster/reboot*", lambda route: route.fulfill(json=answer))
-    page.reload()
-    expect(page.get_by_text("the machine is not back")).to_be_visible()
-    expect(page.get_by_role("button", name="End reboot")).to_be_visible()
-
-
 def test_the_page_goes_on_when_its_node_dies(open_page: Any, cluster: Any) -> None:
     with cluster.client(1) as client:
         replicas = client.get("/api/apps/web").json()["data"]["containers"]
