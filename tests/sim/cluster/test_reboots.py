@@ -174,7 +174,8 @@ def test_the_run_stops_at_a_machine_that_does_not_return(start, machines):
     assert f"{lost.name}: the node is " in reboot(cluster, "--all", "--accept-gap", at=at).stderr
 
     lost.start()
-    cluster.wait_ready([1, 2, 3])
+    wait_until(lambda: get(cluster, f"/nodes/{lost.name}", at)["status"] == "maintenance", 60, "the node", poll_s=0.5)
+    assert list_alerts(cluster, at)
     assert cluster.cli(at, "node", "activate", lost.name).returncode == 0
     wait_until(lambda: not list_alerts(cluster, at), 30, "the end of the alert")
     assert machines.commands == [lost.name]
