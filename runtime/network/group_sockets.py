@@ -196,14 +196,14 @@ class GroupSockets:
         return opened
 
     async def _find_taken(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
-        """A port that is in use may be the source port of a connection, to which the kernel's rules do no harm.
-
-        Neither do they to a program that has the port only for IPv6.
-        """
+        """A port that is in use may be the source port of a connection, to which the kernel's rules do no harm."""
         taken: set[PublishedPort] = set()
         for ports in closed:
             protocol, address = ports.place
             if address == ALL_IPV6:
+                # A search of the listeners would find this daemon's own sockets for IPv4.
+                held = ports.numbers if ports.errno == errno.EADDRINUSE else ()
+                taken.update(PublishedPort(number, protocol, address) for number in held)
                 continue
             try:
                 numbers = await trio.to_thread.run_sync(

@@ -98,10 +98,11 @@ class Mesh:
         closed: reports published ports that cannot be opened.
 
     Attributes:
+        has_ipv6: whether ports at all addresses are opened for IPv6, too.
         problems: the frontends that cannot be opened now, with the error message.
         taken: the published ports among them that another program holds.
         taken_for_good: `taken` without ports of groups that the kernel also gives to any program. Some ports of a large
-            range are held so on every node, and must not keep its app from running.
+            range are held so on every node, and must not keep its app from running. Neither must a port at `ALL_IPV6`.
         open_ports: the single ports that are open now, and the groups that have a socket at the gateway.
         proxied: the port on the overlay gateway where this proxy serves a virtual address, a published TCP port, or a
             group that the kernel cannot balance.
@@ -122,8 +123,8 @@ class Mesh:
         self._fsm = fsm
         self._config = config or MeshConfig()
         self._is_everywhere = ipaddress.ip_address(self._config.bind_address).is_unspecified
-        self._has_ipv6 = self._config.bind_address == ALL_IPV6
-        self._address = ALL_IPV4 if self._has_ipv6 else self._config.bind_address
+        self.has_ipv6 = self._config.bind_address == ALL_IPV6
+        self._address = ALL_IPV4 if self.has_ipv6 else self._config.bind_address
         self._floating = AddressChanges(fsm)
         self._uncovered: tuple[str, ...] = ()
         self._rng = rng
@@ -256,7 +257,7 @@ class Mesh:
     def _serves_ipv6(self, port: SinglePort, route: Route | None) -> bool:
         """Whether `port` has a second socket, for all addresses of IPv6."""
         is_everywhere = isinstance(port, PublishedPort) and not port.address
-        return self._has_ipv6 and is_everywhere and route is not None and not route.exposure.is_ipv4_only
+        return self.has_ipv6 and is_everywhere and route is not None and not route.exposure.is_ipv4_only
 
     def _make_group_proxy(self, group: PortGroup, nursery: trio.Nursery) -> tuple[Balancer, GroupProxy]:
         balancer = self._make_balancer()
@@ -475,8 +476,7 @@ class Mesh:
             address, _ = self._bind_address(frontend)
             log.warning("port_not_open", port=str(frontend), address=address, reason=str(error))
         self.problems[frontend] = str(error)
-        is_second = isinstance(frontend, PublishedPort) and frontend.address == ALL_IPV6
-        self._set_taken(frontend, taken=error.errno == errno.EADDRINUSE and not is_second)
+        self._set_taken(frontend, taken=error.errno == errno.EADDRINUSE)
         if self._closed is not None and isinstance(frontend, PublishedPort):
             self._closed.failed(frontend, error)
 
@@ -506,7 +506,8 @@ class Mesh:
 
     def _publish_taken(self) -> None:
         self.taken = self._taken_singles | self._taken_in_groups
-        self.taken_for_good = self._taken_singles | self._lasting_in_groups
+        lasting = self._taken_singles | self._lasting_in_groups
+        self.taken_for_good = frozenset(port for port in lasting if port.address != ALL_IPV6)
         self._taken_changed.set()
         self._taken_changed = trio.Event()
 

@@ -4,6 +4,7 @@ ruleset        pure: sets, maps and chains as values, and the nft commands that 
 literals       pure: the names and values of nftables for text from users
 match          pure: the nft expressions of which the rules consist
 balance        pure: rules that send connections from frontends to backends
+balance6       pure: rules that send IPv6 clients of ports with the mode `host` to this node's replicas
 isolation      pure: rules that keep containers in their networks
 filter         pure: rules that enforce network policies
 udp_backends   pure: finds UDP frontends that lost a backend

@@ -19,7 +19,7 @@ from consensus.model.published_port import PublishedPort, number_ranges
 from consensus.model.service import Strategy
 from runtime.network.frontends import PortGroup, SinglePort, first_port, port_address, port_number
 from runtime.network.nft import match
-from runtime.network.nft.ruleset import Chain, Expression, Hook, NamedSet
+from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet
 from runtime.network.routes import Backend, Frontend, Route, ServiceAddress
 
 ADDRESSES, PORTS, HAIRPINS = "service_addresses", "published_ports", "own_pairs"
@@ -28,7 +28,7 @@ ALL_PORTS = "whole_addresses"
 """The name of the verdict map of virtual addresses that lead to replicas on all ports."""
 MAX_TURNS = 256
 """The longest round of one frontend; weights that add up to more are rounded."""
-_BEFORE_DOCKER = -110
+BEFORE_DOCKER = -110
 """Docker's own DNAT rules have priority -100 (dstnat)."""
 _BEFORE_MASQUERADE = 90
 _LOOPBACK = "127.0.0.0/8"
@@ -124,7 +124,7 @@ def backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Ch
     if not backends:
         return None
     if isinstance(frontend, PortGroup):
-        return _group_chain(frontend, route, backends)
+        return group_chain(frontend, route, backends)
     targets = {"set": [[i, {"concat": [backend.address, backend.port]}] for i, backend in enumerate(backends)]}
     choice = {"map": {"key": _turn(route, len(backends)), "data": targets}}
     return Chain(((*_condition(frontend), {"dnat": {"family": "ip", "addr": choice}}),))
@@ -144,15 +144,15 @@ def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
     return Chain((({"dnat": {"family": "ip", "addr": choice}},),))
 
 
-def _turn(route: Route, count: int) -> Expression:
+def _turn(route: Route, count: int, family: Family = IPV4) -> Expression:
     """A number below `count` for each connection."""
     if route.policy.strategy == Strategy.IP_HASH:
-        return {"jhash": {"mod": count, "seed": 1, "expr": match.SOURCE}}
+        return {"jhash": {"mod": count, "seed": 1, "expr": match.source(family)}}
     mode = "random" if route.policy.strategy == Strategy.RANDOM else "inc"
     return {"numgen": {"mode": mode, "mod": count, "offset": 0}}
 
 
-def _group_chain(group: PortGroup, route: Route, backends: Sequence[Backend]) -> Chain:
+def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], family: Family = IPV4) -> Chain:
     """Replaces the address, and the port only where the containers have other numbers.
 
     nftables cannot add to a port, so other numbers take a map. Revisions may differ in their numbers. Each rule then
@@ -165,13 +165,14 @@ def _group_chain(group: PortGroup, route: Route, backends: Sequence[Backend]) ->
     remaining = len(backends)
     for shift, addresses in sorted(addresses_by_shift.items()):
         count = len(addresses)
-        share = [{"match": {"op": "<", "left": _turn(route, remaining), "right": count}}] if count < remaining else []
+        turn = _turn(route, remaining, family)
+        share = [{"match": {"op": "<", "left": turn, "right": count}}] if count < remaining else []
         remaining -= count
-        target = {"addr": {"map": {"key": _turn(route, count), "data": {"set": list(enumerate(addresses))}}}}
+        target = {"addr": {"map": {"key": _turn(route, count, family), "data": {"set": list(enumerate(addresses))}}}}
         if shift:
             ports = [(number, number + shift) for number in sorted(group.numbers)]
             target["port"] = {"map": {"key": match.PORT, "data": {"set": ports}}}
-        rules.append((*_condition(group), *share, {"dnat": {"family": "ip", **target}}))
+        rules.append((*_condition(group), *share, {"dnat": {"family": family.table, **target}}))
     return Chain(tuple(rules))
 
 
@@ -179,13 +180,17 @@ def group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, 
     """The rule of the base chains that sends connections to `numbers`, which are ports of `group`, to its chain."""
     address = port_address(group.first)
     anywhere = [match.TARGET_IS_THIS_NODE, match.unequal(match.TARGET, match.network(_LOOPBACK))]
-    ports = [first if first == last else {"range": [first, last]} for first, last in number_ranges(numbers)]
     return (
-        match.equal(match.PROTOCOL, group.protocol),
-        match.equal(match.PORT, {"set": ports}),
+        *match_ports(group.protocol, numbers),
         *([match.equal(match.TARGET, address)] if address else anywhere),
         {"goto": {"target": chain_name(group)}},
     )
+
+
+def match_ports(protocol: str, numbers: Collection[int]) -> tuple[Expression, ...]:
+    """The conditions for packets of `protocol` to one of the ports `numbers`."""
+    ports = [first if first == last else {"range": [first, last]} for first, last in number_ranges(numbers)]
+    return match.equal(match.PROTOCOL, protocol), match.equal(match.PORT, {"set": ports})
 
 
 def proxy_chain(frontend: Frontend, overlay: LocalOverlay, port: int) -> Chain:
@@ -235,8 +240,8 @@ def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, .
         (match.equal(match.TARGET, match.network(overlay.service_range)), *not_excluded, reject),
     )
     return {
-        "prerouting": Chain(balancing, Hook("nat", "prerouting", _BEFORE_DOCKER)),
-        "output": Chain(balancing, Hook("nat", "output", _BEFORE_DOCKER)),
+        "prerouting": Chain(balancing, Hook("nat", "prerouting", BEFORE_DOCKER)),
+        "output": Chain(balancing, Hook("nat", "output", BEFORE_DOCKER)),
         "postrouting": Chain(_source_rules(overlay), Hook("nat", "postrouting", _BEFORE_MASQUERADE)),
     }
 

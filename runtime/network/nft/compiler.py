@@ -17,6 +17,7 @@ from runtime.network.address_table import SAME_PORT, AddressTable
 from runtime.network.frontends import PortGroup, ServiceAddress
 from runtime.network.nft import balance
 from runtime.network.nft.balance import ADDRESSES, ALL_PORTS, HAIRPINS, PORTS, LocalOverlay
+from runtime.network.nft.balance6 import LocalPorts6
 from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, policy_rules
 from runtime.network.nft.isolation import Members
 from runtime.network.nft.isolation import Network as CheckedNetwork
@@ -90,9 +91,13 @@ class Compiler:
         ruleset: the IPv4 rules as of the last `update`; None if this node is not in the overlay.
         ruleset6: the IPv6 rules; empty if the node has no IPv6 in the overlay.
         is_bridge_filtered: see `LocalOverlay`. The caller sets it for the next `update`.
+
+    Args:
+        publishes_ipv6: whether this node publishes ports at all its IPv6 addresses.
     """
 
-    def __init__(self, node_id: str) -> None:
+    def __init__(self, node_id: str, *, publishes_ipv6: bool = False) -> None:
+        self._publishes_ipv6 = publishes_ipv6
         self.is_bridge_filtered = True
         self._node_id = node_id
         self._begin()
@@ -118,6 +123,8 @@ class Compiler:
         self._checked_networks: list[CheckedNetwork] = []
         self._network_rules: dict[Family, Ruleset] = {}
         self._udp_backends = UdpBackends()
+        self._local_routes: dict[Frontend, Route] = {}
+        self._local_ports6 = LocalPorts6()
         self.ruleset: Ruleset | None = None
         self.ruleset6 = _NO_IPV6
 
@@ -187,6 +194,7 @@ class Compiler:
             rules = [self._group_rules[group] for group in sorted(self._group_rules, key=balance.chain_name)]
             self._base_chains = balance.base_chains(overlay, rules)
         self._update_hairpins(state, overlay, touched)
+        self._update_local_ports6(state, overlay, changed)
         previously_observed, self._observed = self._observed, _observe_tasks(state, unreported or {})
         self._update_networks(state, overlay, written | state.task_owners if overlay_changed else written)
         has_new_rows = any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS)
@@ -207,6 +215,22 @@ class Compiler:
     def take_opened_udp(self) -> list[Frontend]:
         """The UDP ports of the mode `host` that got their first backend since the last call."""
         return self._udp_backends.take_opened()
+
+    def take_changed_udp6(self) -> dict[Frontend, Set[Endpoint]]:
+        """See `LocalPorts6.take_changed_udp`."""
+        return self._local_ports6.take_changed_udp()
+
+    def _update_local_ports6(self, state: State, overlay: LocalOverlay, changed: Iterable[Frontend]) -> None:
+        if not self._publishes_ipv6:
+            return
+        for frontend in changed:
+            if (route := self._table.routes.get(frontend)) is not None and route.exposure.is_local:
+                self._local_routes[frontend] = route
+            else:
+                self._local_routes.pop(frontend, None)
+        has_subnet = _own_subnet6(state, self._node_id) is not None
+        ranges = state.cluster.network.ranges6 if has_subnet and state.cluster is not None else ()
+        self._local_ports6.update(state, self._local_routes if ranges else {}, overlay, ranges, self._taken)
 
     def _update_frontends(self, frontends: Collection[Frontend], overlay: LocalOverlay) -> Steps[None]:
         # Removed frontends come first: a group and its successor may have the same chain.
@@ -334,4 +358,4 @@ class Compiler:
     def _assemble6(self) -> Ruleset:
         networks, policies = self._network_rules.get(IPV6, _NO_IPV6), self._policy_rules6
         sets, chains = {**networks.sets, **policies.sets}, {**networks.chains, **policies.chains}
-        return Ruleset(sets, chains, policies.counters, IPV6)
+        return Ruleset(sets, {**chains, **self._local_ports6.chains}, policies.counters, IPV6)

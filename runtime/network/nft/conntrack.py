@@ -11,10 +11,12 @@ Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags n
 from __future__ import annotations
 
 import errno
+import ipaddress
 import os
 import socket
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
+from itertools import chain
 
 from runtime.network.address_table import SAME_PORT
 from runtime.network.frontends import Frontend, PortGroup, first_port, port_address, port_number
@@ -36,10 +38,10 @@ from runtime.network.nft.udp_backends import Endpoint
 
 _NETLINK_NETFILTER = 12
 _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
-_FAMILY_HEADER = struct.pack("!BBH", socket.AF_INET, 0, 0)
+_FAMILY_HEADER, _FAMILY_HEADER6 = (struct.pack("!BBH", each, 0, 0) for each in (socket.AF_INET, socket.AF_INET6))
 _ORIGINAL, _REPLY, _FILTER = 1, 2, 25
 _ADDRESSES, _PROTOCOL = 1, 2
-_SOURCE, _TARGET = 1, 2
+_SOURCE, _TARGET, _SOURCE6, _TARGET6 = 1, 2, 3, 4
 _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 2, 3
 _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 1, 1 << 3, 1 << 5
 _READ_BYTES = 8192
@@ -58,10 +60,18 @@ def delete_stale(
 
     Blocks briefly: run it in a thread. Raises NftError.
     """
+    return _delete_all(_FAMILY_HEADER, chain(_stale_entries(frontends, overlay), _untranslated_entries(opened)))
+
+
+def delete_stale6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
+    """The same for the IPv6 clients of ports with the mode `host`. `subnet` is that of this node's containers."""
+    return _delete_all(_FAMILY_HEADER6, _stale_entries6(frontends, ipaddress.IPv6Network(subnet)))
+
+
+def _delete_all(header: bytes, originals: Iterable[bytes]) -> int:
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as kernel:
-            stale = [*_stale_entries(frontends, overlay), *_untranslated_entries(opened)]
-            return sum(_delete(kernel, original) for original in stale)
+            return sum(_delete(kernel, header, original) for original in list(originals))
     except OSError as error:
         raise NftError(f"stale connection tracking entries cannot be deleted: {error.strerror}") from error
 
@@ -114,12 +124,30 @@ def _untranslated_entries(frontends: Iterable[Frontend]) -> Iterator[bytes]:
             yield entry[_ORIGINAL]
 
 
+def _stale_entries6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: ipaddress.IPv6Network) -> Iterator[bytes]:
+    """The original addresses of the entries that lead to a former replica, or to the proxy although there is a rule."""
+    frontends_at = _map_frontends(frontends)
+    for entry in _udp_entries(None, _FAMILY_HEADER6):
+        client, target = _source_and_target(entry[_ORIGINAL])
+        backend, answered = _source_and_target(entry[_REPLY])
+        found = [*frontends_at.get(target, ()), *frontends_at.get(("", target[1]), ())]
+        if backend == target:
+            is_stale = answered == client and any(frontends[each] for each in found) and _is_own_address(target[0])
+        else:
+            is_led = any(_leads_to(each, frontends[each], target[1], backend) for each in found)
+            is_stale = bool(found) and not is_led and ipaddress.IPv6Address(backend[0]) in subnet
+        if is_stale:
+            yield entry[_ORIGINAL]
+
+
 def _is_own_address(address: str) -> bool:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+    """Whether this machine has `address`. It is false for link-local ones of IPv6, which no rule leads on."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((address, 0))
         except OSError as error:
-            if error.errno != errno.EADDRNOTAVAIL:
+            if error.errno not in (errno.EADDRNOTAVAIL, errno.EINVAL):
                 raise
             return False
     return True
@@ -147,7 +175,7 @@ def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: E
     return backend in backends or (backend[0], backend[1] - offset) in backends
 
 
-def _udp_entries(target: Endpoint | None) -> Iterator[dict[int, bytes]]:
+def _udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Iterator[dict[int, bytes]]:
     """The attributes of each UDP entry for `target`, or of all UDP entries. The address "" and the port 0 match any.
 
     Kernels before 5.8 do not filter by the target.
@@ -161,7 +189,7 @@ def _udp_entries(target: Endpoint | None) -> Iterator[dict[int, bytes]]:
         addresses = nested(_ADDRESSES, attribute(_TARGET, socket.inet_aton(target[0])))
     original = nested(_ORIGINAL, addresses, nested(_PROTOCOL, _UDP, port))
     filter_ = nested(_FILTER, attribute(1, struct.pack("=I", flags)))
-    for body in dump(_NETLINK_NETFILTER, _GET, _FAMILY_HEADER + original + filter_):
+    for body in dump(_NETLINK_NETFILTER, _GET, header + original + filter_):
         entry = _by_type(body[len(_FAMILY_HEADER) :])
         if _by_type(_by_type(entry[_ORIGINAL])[_PROTOCOL])[_NUMBER][0] == socket.IPPROTO_UDP:
             yield entry
@@ -171,15 +199,16 @@ def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
     """Decodes one direction of an entry."""
     fields = _by_type(encoded)
     addresses, ports = _by_type(fields[_ADDRESSES]), _by_type(fields[_PROTOCOL])
-    return (
-        (socket.inet_ntoa(addresses[_SOURCE]), int.from_bytes(ports[_SOURCE_PORT])),
-        (socket.inet_ntoa(addresses[_TARGET]), int.from_bytes(ports[_TARGET_PORT])),
-    )
+    if _SOURCE in addresses:
+        source, target = socket.inet_ntoa(addresses[_SOURCE]), socket.inet_ntoa(addresses[_TARGET])
+    else:
+        source, target = (socket.inet_ntop(socket.AF_INET6, addresses[kind]) for kind in (_SOURCE6, _TARGET6))
+    return (source, int.from_bytes(ports[_SOURCE_PORT])), (target, int.from_bytes(ports[_TARGET_PORT]))
 
 
-def _delete(kernel: socket.socket, original: bytes) -> bool:
+def _delete(kernel: socket.socket, header: bytes, original: bytes) -> bool:
     """Deletes an entry. Returns False if it has expired meanwhile."""
-    kernel.send(message(_DELETE, _FAMILY_HEADER + attribute(_ORIGINAL | NESTED, original), ACKNOWLEDGE))
+    kernel.send(message(_DELETE, header + attribute(_ORIGINAL | NESTED, original), ACKNOWLEDGE))
     code = next((error_code(body) for kind, body in messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
     if code not in (0, errno.ENOENT):
         raise OSError(code, os.strerror(code))

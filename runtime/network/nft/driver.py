@@ -103,7 +103,7 @@ class PacketRules:
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
         self._node_id = node_id
-        self._compiler = Compiler(node_id)
+        self._compiler = Compiler(node_id, publishes_ipv6=mesh.has_ipv6)
         self._touched_apps: set[str] = set()
         self._in_kernel: Ruleset | None = None
         self._in_kernel6: Ruleset | None = None
@@ -160,7 +160,8 @@ class PacketRules:
         if self._is_removed:
             return
         # An error may have left the compiler half updated, so each run compiles and writes all rules.
-        self._scope, self._compiler = trio.CancelScope(), Compiler(self._node_id)
+        self._scope = trio.CancelScope()
+        self._compiler = Compiler(self._node_id, publishes_ipv6=self._mesh.has_ipv6)
         self._in_kernel = self._in_kernel6 = None
         self._fsm.on_touch(self._touch)
         self._touched_apps |= set(self._fsm.state.apps)
@@ -229,12 +230,14 @@ class PacketRules:
     async def _reassign_udp_clients(self) -> None:
         """Must follow the change of the rules, which choose the clients' new backends."""
         overlay, frontends = self._compiler.take_changed_udp()
-        opened = self._compiler.take_opened_udp()
-        if overlay is None or not (frontends or opened):
+        opened, of_ipv6 = self._compiler.take_opened_udp(), self._compiler.take_changed_udp6()
+        if overlay is None or not (frontends or opened or of_ipv6):
             return
-        fronts = sorted(map(str, islice({*frontends, *opened}, _MAX_LOGGED_FRONTENDS)))
+        fronts = sorted(map(str, islice({*frontends, *opened, *of_ipv6}, _MAX_LOGGED_FRONTENDS)))
         try:
             deleted = await trio.to_thread.run_sync(conntrack.delete_stale, frontends, overlay, opened)
+            if of_ipv6 and (own6 := local_subnet6(self._fsm.state, self._node_id)) is not None:
+                deleted += await trio.to_thread.run_sync(conntrack.delete_stale6, of_ipv6, own6.subnet)
         except NftError as error:
             log.warning("datagrams_not_moved", fronts=fronts, reason=str(error))
             return
@@ -349,7 +352,9 @@ class PacketRules:
                 self._in_kernel = None
             self._set_enforced(None)
             return
-        wanted6 = self._compiler.ruleset6 if self._compiler.ruleset6.chains or self._in_kernel6 else None
+        # An empty table replaces the rules of an earlier daemon, too.
+        has_table6 = self._compiler.ruleset6.chains or self._in_kernel6 or local_subnet6(state, self._node_id)
+        wanted6 = self._compiler.ruleset6 if has_table6 else None
         before, before6 = self._in_kernel, self._in_kernel6
 
         def compare() -> list[Command]:

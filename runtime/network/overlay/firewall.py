@@ -145,8 +145,7 @@ def _raw_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> tuple[_
 
 
 def _published(have: Sequence[str], plan: OverlayPlan, entry: str | None) -> _Chain:
-    # Published ports use IPv4 only.
-    rules = [] if ":" in plan.subnet else published_rules(plan)
+    rules = published_rules(plan)
     if f"-A DOCKER {_TO_BRIDGE} -j ACCEPT" in have and any(line.startswith(":FORWARD DROP") for line in have):
         rules.append(f"-A {PUBLISHED} {_TO_BRIDGE} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP")
     jump = None if entry is None or not rules else f"-A FORWARD -j {PUBLISHED}"

@@ -91,7 +91,8 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
         await until(lambda: is_open(ports[0].published) and is_open(PublishedPort(probe, "tcp", "::")))
         net.addresses["n1"] = "127.0.0.1"
         assert await net.name_at("n1", first) == b"web"
-        assert not mesh.taken
+        assert not mesh.taken_for_good
+        assert mesh.taken == ({PublishedPort(first, "tcp", "::")} if address is None else set())
     second = PublishedPort(first, "tcp", "::")
     if address is None:
         await until(lambda: is_open(second))

@@ -43,7 +43,11 @@ def _rules(kernel: Any, caught_up: trio.Event, **fields: Any) -> PacketRules:
     watch = SimpleNamespace(index=1, wait_past=_never)
     fsm: Any = SimpleNamespace(state=feed.state, watch=watch, on_touch=lambda touch: None, off_touch=lambda touch: None)
     mesh: Any = SimpleNamespace(
-        proxied={}, taken=frozenset(), proxied_changed=trio.sleep_forever, taken_changed=trio.sleep_forever
+        has_ipv6=False,
+        proxied={},
+        taken=frozenset(),
+        proxied_changed=trio.sleep_forever,
+        taken_changed=trio.sleep_forever,
     )
     return PacketRules(
         node_id="n1",

@@ -1,0 +1,112 @@
+"""Rules that lead IPv6 clients of ports with the mode `host` to this node's replicas, if these have IPv6. Pure.
+
+The daemon's proxy serves all other IPv6 clients of published ports, and hides their addresses. Among them are
+containers and link-local clients, whose answers would not pass these rules.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping, Sequence, Set
+
+from msgspec.structs import replace
+
+from consensus.model.published_port import PublishedPort
+from consensus.store.state import State
+from runtime.network.frontends import ALL_IPV6, Frontend, PortGroup, first_port, port_address, port_number
+from runtime.network.nft import balance, match
+from runtime.network.nft.balance import LocalOverlay
+from runtime.network.nft.ruleset import IPV6, Chain, Expression, Hook
+from runtime.network.nft.udp_backends import Endpoint
+from runtime.network.routes import Backend, Route
+
+_LINK_LOCAL = "fe80::/10"
+
+
+class LocalPorts6:
+    """Keeps the chains for these ports.
+
+    Attributes:
+        chains: by name; empty if there is no such port.
+    """
+
+    def __init__(self) -> None:
+        self.chains: dict[str, Chain] = {}
+        self._routes: dict[PortGroup, Route] = {}
+        self._ranges: Sequence[str] = ()
+        self._changed_udp: dict[Frontend, Set[Endpoint]] = {}
+
+    def update(
+        self,
+        state: State,
+        routes: Mapping[Frontend, Route],
+        overlay: LocalOverlay,
+        ranges: Sequence[str],
+        taken: Set[PublishedPort],
+    ) -> None:
+        """Bring `chains` up to date.
+
+        Args:
+            routes: those of the ports with the mode `host`, as this node serves them.
+            ranges: the IPv6 ranges of the overlay.
+            taken: published ports that other programs hold, and keep.
+        """
+        found: dict[PortGroup, Route] = {}
+        for frontend, route in routes.items():
+            if not _has_ipv6(frontend, route) or not balance.kernel_can_balance(route, overlay):
+                continue
+            backends = tuple(replace(each, address=_get_address6(state, each)) for each in route.backends)
+            group = _make_group(frontend, taken)
+            if group.numbers and backends and all(each.address for each in backends):
+                found[group] = replace(route, backends=backends)
+        if (found, ranges) == (self._routes, self._ranges):
+            return
+        for group in (*self._routes, *found):
+            if group.protocol == "udp" and self._routes.get(group) != found.get(group):
+                present = found[group].backends if group in found else ()
+                self._changed_udp[group] = {(each.address, each.port) for each in present}
+        self._routes, self._ranges = found, ranges
+        self.chains = _make_chains(found, overlay, ranges) if found else {}
+
+    def take_changed_udp(self) -> dict[Frontend, Set[Endpoint]]:
+        """The UDP ports whose backends have changed since the last call, with the backends that they have now."""
+        changed, self._changed_udp = self._changed_udp, {}
+        return changed
+
+
+def _get_address6(state: State, backend: Backend) -> str:
+    """The IPv6 address of a replica; "" if it has none."""
+    task = state.tasks.get(backend.task_id)
+    return "" if task is None else task.status.ip6_address or ""
+
+
+def _has_ipv6(frontend: Frontend, route: Route) -> bool:
+    """Whether clients on other machines reach the port by an address of IPv6 that is not link-local."""
+    if not (text := port_address(first_port(frontend))):
+        return not route.exposure.is_ipv4_only
+    address = ipaddress.ip_address(text)
+    return address.version == 6 and not (address.is_loopback or address.is_link_local)
+
+
+def _make_group(frontend: Frontend, taken: Set[PublishedPort]) -> PortGroup:
+    """The ports of `frontend` that no other program holds. A single port becomes a group of one."""
+    first = first_port(frontend)
+    numbers = frontend.numbers if isinstance(frontend, PortGroup) else frozenset((port_number(first),))
+    place = first.protocol, port_address(first) or ALL_IPV6
+    held = {port.host_port for port in taken if (port.protocol, port.address) == place}
+    return PortGroup(first, numbers - held if held else numbers)
+
+
+def _make_chains(routes: Mapping[PortGroup, Route], overlay: LocalOverlay, ranges: Sequence[str]) -> dict[str, Chain]:
+    chains: dict[str, Chain] = {}
+    rules: list[tuple[Expression, ...]] = [
+        (match.equal(match.source(IPV6), match.network(each)), match.ACCEPT) for each in (_LINK_LOCAL, *ranges)
+    ]
+    for group in sorted(routes, key=balance.chain_name):
+        name, route = balance.chain_name(group).replace(":", "_"), routes[group]
+        chains[name] = balance.group_chain(group, route, balance.turns(route, overlay), IPV6)
+        address = port_address(group.first)
+        at_address = [match.equal(match.target(IPV6), address)] if address else []
+        ports = balance.match_ports(group.protocol, group.numbers)
+        rules.append((*ports, *at_address, match.TARGET_IS_THIS_NODE, {"goto": {"target": name}}))
+    return {**chains, "prerouting": Chain(tuple(rules), Hook("nat", "prerouting", balance.BEFORE_DOCKER))}
