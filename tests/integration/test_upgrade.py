@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -212,3 +213,23 @@ def use_names_in_every_namespace(cluster: Cluster, old: Sleeper) -> None:
         wait_until(lambda: not running(*others), 30, "the new apps have ended")
         assert get("/apps/web")["namespace"] == "shop"
     assert old.processes() == began
+
+
+@pytest.mark.soak
+def test_an_upgrade_of_the_cluster_names_the_command_for_a_released_node(tmp_path: Path) -> None:
+    """The released node leads, and the backup must be one that it can read."""
+    program = released_program(tmp_path / "released", RELEASES[3])
+    options = ["--preset", "local", "--lost-after", "30s"]
+    with Cluster(data_dir=tmp_path / "cluster", nodes=2, options=options, program=program, executed=True) as cluster:
+        old, new = cluster.nodes
+        assert new.sigterm() == 0
+        cluster.program = new.argv[: len(program)] = [sys.executable, "-m", "hivemind"]
+        new.start()
+        cluster.wait_ready([1, 2])
+        assert "too old for this command" in cluster.cli(1, "cluster", "upgrade").stderr
+        done = cluster.cli(2, "cluster", "upgrade")
+        assert done.returncode == 1, done.stdout + done.stderr
+        assert f"{old.name}: its version is too old" in done.stdout
+        assert f"{new.address}:4483/install | sh" in done.stdout
+        (backup,) = new.data_dir.glob("upgrades/*.backup")
+        subprocess.run([*program, "admin", "inspect", backup], check=True)
