@@ -25,7 +25,7 @@ def test_an_address_stays_over_a_restart_and_goes_with_its_node(tmp_path: Path) 
 
         def list_holders():
             show = ("ip", "-o", "address", "show", "dev", "eth0", "to", address)
-            return [node.number for node in cluster.nodes if cluster.host(node.number).exec(*show).strip()]
+            return [node.number for node in cluster.nodes if lab.host(node.number).exec(*show).strip()]
 
         def list_moves():
             lines = run(1, "events", "--types", "address_moved").splitlines()
@@ -60,5 +60,5 @@ def test_an_address_stays_over_a_restart_and_goes_with_its_node(tmp_path: Path) 
         run(2, "leave", "--yes")
         assert cluster.node(2).wait(WAIT_S) == 0
         assert list_holders() == [1]
-        assert "keepalived" not in cluster.host(2).exec("sh", "-c", "cat /proc/[0-9]*/comm; true")
+        assert "keepalived" not in lab.host(2).exec("sh", "-c", "cat /proc/[0-9]*/comm; true")
         wait_until(lambda: len(list_moves()) > moves, WAIT_S, "the event of the move", poll_s=0.5)
