@@ -33,7 +33,7 @@ def test_the_manual_is_followed_and_used_addresses_are_refused(tmp_path: Path) -
 
         wait_until(is_settled, WAIT_S, lambda: f"a holder and a standby node: {read_addresses()}", poll_s=0.5)
         show = ("ip", "-o", "address", "show", "dev", "eth0", "to", address)
-        holders = [node.name for node in cluster.nodes if cluster.host(node.number).exec(*show).strip()]
+        holders = [node.name for node in cluster.nodes if lab.host(node.number).exec(*show).strip()]
         assert read_addresses()[0]["holders"] == holders
 
         refusals = {
