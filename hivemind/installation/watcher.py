@@ -25,7 +25,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 
@@ -245,7 +245,11 @@ class Watcher:
             self._try(record)
         except (SwapError, OSError) as error:
             log = self._read_log(record, error.output if isinstance(error, SwapError) else "")
-            return self._save(replace(record, state=ROLLING_BACK, reason=str(error), log=log))
+            record = replace(record, state=ROLLING_BACK, reason=str(error), log=log)
+            # The new program may have filled the disk. Going back needs no space, and its own record raises the error.
+            with suppress(OSError):
+                self._save(record)
+            return record
         return self._save(replace(record, state=CONFIRMED))
 
     def _try(self, record: Record) -> None:
@@ -292,8 +296,12 @@ class Watcher:
         host.link(self._folder / "current", record.previous)
         if not (host.units / SERVICE).exists():
             return self._save(replace(record, state=ROLLED_BACK, reason="the service was uninstalled"))
-        host.write(host.units / SERVICE, record.unit)
-        host.run("systemctl", "daemon-reload")
+        try:
+            host.write(host.units / SERVICE, record.unit)
+            host.run("systemctl", "daemon-reload")
+        except (SwapError, OSError) as error:
+            # The new version's unit leads through the link `current`, too.
+            record = replace(record, reason=f"{record.reason}; the previous unit was not restored: {error}")
         # A new program that fails at once has not even stopped the previous daemon.
         runs = host.read_command_line(self._ask(SERVICE, "MainPID"))
         if not runs.startswith(f"{self._folder / record.previous}/") or self._ask(SERVICE, "ActiveState") != "active":

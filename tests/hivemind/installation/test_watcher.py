@@ -5,6 +5,7 @@ tests/e2e/test_swap.py has it under a real systemd.
 
 from __future__ import annotations
 
+import errno
 import itertools
 import json
 import subprocess
@@ -256,3 +257,27 @@ def test_it_needs_only_the_standard_library(tmp_path):
     command = [sys.executable, "-I", "-S", "-c", Path(watcher.__file__).read_text()]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert "not enough values to unpack" in done.stderr
+
+
+@pytest.mark.parametrize("fault", ["start", "join", "crash"])
+def test_a_full_disk_does_not_keep_the_machine_from_going_back(fault, tmp_path):
+    machine = Machine(tmp_path, fault)
+    write = machine.write
+
+    def write_until_full(path, text, mode=0o644):
+        if "new" in machine.starts:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(path, text, mode)
+
+    machine.write = write_until_full
+    machine.begin()
+    for _ in range(3):
+        # systemd starts the watcher again until the outcome is recorded.
+        with pytest.raises(OSError, match="No space"):
+            machine.watcher.watch()
+        assert machine.starts[-1] == machine.running == machine.current == "old"
+    assert machine.starts.count("old") == 2
+
+    machine.write = write
+    machine.watcher.watch()
+    assert (read_record(machine.folder).state, machine.describe()) == (watcher.ROLLED_BACK, OLD)
