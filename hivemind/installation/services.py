@@ -64,6 +64,7 @@ class Installation(Struct, frozen=True, kw_only=True):
             confirmed, so that the cluster's level does not rise while the node may still go back.
         obstacle: why the node would refuse `BEGIN_SWAP`, apart from a swap that is under way; "" if it would not.
         swap: the machine's last one, also if the install script began it.
+        installed_at_s: when the program's files were put on the machine, in Unix seconds by its clock.
     """
 
     method: Method
@@ -72,6 +73,7 @@ class Installation(Struct, frozen=True, kw_only=True):
     feature_level: int
     obstacle: str = ""
     swap: Swap | None = None
+    installed_at_s: float | None = None
 
 
 class SwapRequest(Struct, frozen=True, kw_only=True):

@@ -41,11 +41,14 @@ class Swapper:
         self._version = version
         self._home = home
         self._digest = ""
+        self._installed_at_s: float | None = None
         self._beginning = trio.Lock()
 
     async def describe(self, _: None = None) -> Installation:
         if not self._digest:
             try:
+                # Installers keep the times of files, but not those of folders.
+                self._installed_at_s = (await trio.Path(_HERE).stat()).st_mtime
                 self._digest = await trio.to_thread.run_sync(program.compute_digest)
             except OSError as error:
                 raise GatewayError(f"the files of the program cannot be read: {error}") from error
@@ -56,6 +59,7 @@ class Swapper:
             feature_level=features.LEVEL,
             obstacle=await self._find_obstacle(),
             swap=await self._read_swap(),
+            installed_at_s=self._installed_at_s,
         )
 
     async def begin(self, request: SwapRequest) -> Swap:

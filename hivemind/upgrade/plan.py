@@ -39,11 +39,15 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 def choose_source(survey: Survey, preferred: str) -> str:
-    """Return a node with the newest program: by feature level, then by version, then by the time of its installation.
+    """Return a node with the newest program: by feature level, then by version, then by its first installation.
 
     Of several nodes with that program, it is `preferred` if possible. Raises UpgradeRefused if two programs tie.
     """
-    ranks = {node_id: _rank(each) for node_id, each in survey.list_described()}
+    # A machine that gets an old program late, as by joining, does not make that program new.
+    first_s: dict[str, float] = {}
+    for _, each in survey.list_described():
+        first_s[each.digest] = min(first_s.get(each.digest, math.inf), _date_installation(each))
+    ranks = {node_id: (*_rank_version(each), first_s[each.digest]) for node_id, each in survey.list_described()}
     if not ranks:
         raise UpgradeRefused("no node says which program it runs")
     digests = {node_id: each.digest for node_id, each in survey.list_described()}
@@ -57,15 +61,17 @@ def choose_source(survey: Survey, preferred: str) -> str:
     return preferred if digests.get(preferred) == digests[newest[0]] else newest[0]
 
 
-def _rank(installed: Installation) -> tuple[int, tuple[int, ...], float]:
+def _rank_version(installed: Installation) -> tuple[int, tuple[int, ...]]:
     release = re.match(r"\d+(\.\d+)*", installed.version)
+    return installed.feature_level, tuple(map(int, release[0].split("."))) if release else ()
+
+
+def _date_installation(installed: Installation) -> float:
+    """Return when the machine got its program, in Unix seconds. A swap may use files that were kept from earlier."""
     swap = installed.swap
-    has_stayed = swap is not None and swap.state in (SwapState.TRYING, SwapState.CONFIRMED)
-    return (
-        installed.feature_level,
-        tuple(map(int, release[0].split("."))) if release else (),
-        swap.began_at_s if swap is not None and has_stayed and swap.digest == installed.digest else -math.inf,
-    )
+    if swap is not None and swap.state in (SwapState.TRYING, SwapState.CONFIRMED) and swap.digest == installed.digest:
+        return swap.began_at_s
+    return -math.inf if installed.installed_at_s is None else installed.installed_at_s
 
 
 def list_absences(survey: Survey) -> Iterator[str]:

@@ -44,11 +44,23 @@ def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation 
         (program("new", at_s=2), program("old", swap=Swap(state=SwapState.ROLLED_BACK, digest="new", began_at_s=3))),
         (program("new", at_s=2), program("old", swap=Swap(state=SwapState.TRYING, digest="new", began_at_s=3))),
         (program("new"), None),
+        # Installed with --no-rollback, or by a package: no swap is recorded.
+        (program("new", installed_at_s=2), program("old", at_s=1, installed_at_s=1)),
+        (
+            program("new", installed_at_s=2, swap=Swap(state=SwapState.ROLLED_BACK, digest="next", began_at_s=3)),
+            program("old", at_s=1, installed_at_s=1),
+        ),
+        (program("kept on disk", at_s=3, installed_at_s=1), program("given up", at_s=2, installed_at_s=2)),
     ],
 )
 def test_the_newest_program_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
     for (new, old), asked in itertools.product(("ab", "ba"), "ab"):
         assert plan.choose_source(survey(**{new: newer, old: older}), asked) == new
+
+
+def test_a_program_is_as_old_as_its_first_installation() -> None:
+    found = survey(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
+    assert [plan.choose_source(found, asked) for asked in "abc"] == ["b"] * 3
 
 
 def test_programs_without_an_order_are_refused() -> None:
