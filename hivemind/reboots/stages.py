@@ -59,7 +59,9 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
     if step.stage == "rebooting":
         return _decide_reboot(run, position, node, seen)
     if step.stage == "recovering":
-        reasons = [*_list_missing(state, step, node), *_list_awaited_addresses(step, node, seen)]
+        # With accepted gaps, no later check would notice a machine that has gone down again.
+        absence = [] if node.id in seen.up else ["the node is not ready again"]
+        reasons = [*absence, *_list_missing(state, step, node), *_list_awaited_addresses(step, node, seen)]
     elif problem := explain_unable(node, machine):
         reasons = [problem]
     elif step.stage == "checking":

@@ -164,3 +164,11 @@ def test_no_order_follows_a_cancel_or_an_activation(stages, order):
         cluster.accepted(look(cluster))
     assert (find_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("cancelled", False)
     assert isinstance(cluster(c.AdvanceReboot(RebootPosition(run.id, "n1", run.step.stage))), Refusal)
+
+
+def test_the_next_turn_waits_for_a_node_that_is_gone_again_also_if_gaps_are_accepted():
+    cluster = begin(Cluster(), accept_gap=True)
+    advance(cluster)
+    advance(cluster, boot="second")
+    assert look(cluster, machine=None, up=frozenset({"n2", "n3"})).message == "the node is not ready again"
+    advance(cluster, boot="second")

@@ -231,3 +231,15 @@ def test_a_database_without_a_copy_is_back_before_the_next_machine_goes(start, m
     wait_for(cluster, other.number, node_id=other.name)
     assert len(home.engine.list_running()) == 1
     wait_for(cluster, home.number, status="completed")
+
+
+@pytest.mark.soak
+def test_a_machine_that_has_an_order_of_an_ended_run_holds_the_others_back(start, machines):
+    cluster = start(3)
+    at, (slow, other) = leader(cluster).number, followers(cluster)
+    machines.delay_s = 1000.0
+    assert "has not gone down" in reboot(cluster, slow.name, "--timeout", "10", at=at).stderr
+    refused = reboot(cluster, other.name, "--detach", at=at)
+    assert (refused.returncode, machines.commands) == (7, [slow.name])
+    assert f"node {slow.name} has an order to reboot" in refused.stderr
+    assert reboot(cluster, slow.name, other.name, "--dry-run", at=at).returncode == 0
