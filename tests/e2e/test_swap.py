@@ -74,9 +74,13 @@ def has_heartbeat(machine):
 
 
 def describe(machine):
-    """The program that runs, its unit, and the processes of the app."""
+    """The program that runs, and its unit."""
     daemon = "cut -d '' -f 1 /proc/$(systemctl show --property MainPID --value hivemind)/cmdline"
-    return machine.shell(f"{daemon}; cat /etc/systemd/system/hivemind.service; pgrep -x sleep || true")
+    return machine.shell(f"{daemon}; cat /etc/systemd/system/hivemind.service")
+
+
+def count_replicas(lab):
+    return sum(int(machine.shell("pgrep -cx sleep", check=False)) for machine in lab.machines)
 
 
 def wait_for_end(machine):
@@ -105,6 +109,8 @@ def test_the_last_node_goes_back_to_the_release_after_a_late_crash(lab, programs
         install(last, crashing)
     last.shell("hivemind wait --nodes 2")
     assert (describe(last), read_level(first), read_level(last)) == (before, 3, 3)
+    # A daemon that crashes announces no restart, so its replica may have moved.
+    wait_until(lambda: count_replicas(lab) == 2, 120, "both replicas", poll_s=0.5)
 
 
 def test_a_swap_goes_on_after_a_power_cut_and_then_the_level_rises(lab, programs):
