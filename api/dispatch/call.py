@@ -338,6 +338,12 @@ class Call:
             raise InvalidRequest(f"header Idempotency-Key: expected 1 to {MAX_KEY_LENGTH} printable ASCII characters")
         return key
 
+    @property
+    def is_repeated(self) -> bool:
+        """Whether the cluster has accepted a request of this user with this Idempotency-Key before."""
+        key = self.idempotency_key
+        return key is not None and f"{self.identity.user_id}/{key}" in self.state.once
+
     async def _make_once(self) -> Once | None:
         key = self.idempotency_key
         if key is None:

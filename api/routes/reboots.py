@@ -5,15 +5,18 @@ from __future__ import annotations
 from api.auth.access import Access
 from api.containers.upgrades import find_running_upgrade
 from api.dispatch.call import Call, refuse_problems
-from api.http.errors import Conflict, NotFound
+from api.http.errors import Conflict, NotFound, translate_refusal
 from api.http.responses import Response
 from api.interfaces.reboots import CHECK_REBOOT
 from api.resources.route import Route
 from api.views.node import SEE_CONTAINERS
 from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state
 from consensus.commands import BeginReboot, CancelReboot
+from consensus.log.features import get_first_level
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import duration_s
+from consensus.outcomes import refuse_level
+from consensus.queries.reboots import find_running_reboot
 
 
 def _choose_nodes(call: Call, body: RebootBody) -> list[str]:
@@ -28,7 +31,14 @@ async def reboot_nodes(call: Call) -> Response:
     """Begin to drain, reboot and activate nodes, one at a time. A refusal lists all reasons."""
     body = await call.decode_body(RebootBody)
     refuse_problems(body.problems())
+    if call.state.feature_level < (level := get_first_level(BeginReboot)):
+        raise translate_refusal(refuse_level(call.state.feature_level, level))
     node_ids = _choose_nodes(call, body)
+    order = BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout))
+    if call.is_repeated and not body.dry_run and (run := find_running_reboot(call.state)) is not None:
+        # The checks would object to the very run that this request has begun. The log answers as it did then.
+        await call.propose(order)
+        return Response(RebootPlan(nodes=list(run.node_ids), problems=[], gaps=[]))
     found = await call.deps.nodes.call(call.deps.cluster.node_id, CHECK_REBOOT, node_ids)
     problems, gaps = found.problems, found.gaps
     if await find_running_upgrade(call.state, call.deps.nodes) is not None:
@@ -39,7 +49,7 @@ async def reboot_nodes(call: Call) -> Response:
         if reasons := [*problems, *([] if body.accept_gap else gaps)]:
             advice = [] if problems else ["--accept-gap (`accept_gap` in the API) reboots all the same"]
             raise Conflict("\n".join(["no machine was rebooted:", *(f"  {each}" for each in reasons), *advice]))
-        await call.propose(BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout)))
+        await call.propose(order)
     return Response(RebootPlan(nodes=node_ids, problems=problems, gaps=gaps))
 
 

@@ -7,7 +7,7 @@ from api.interfaces.upgrade import READ_UPGRADE, LastUpgrade, Upgrade, UpgradeSt
 from consensus.commands import DelayReboot
 from consensus.commands.reboot import RebootPosition
 from consensus.log.features import LEVEL
-from tests.api.conftest import World
+from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
 
 PATH = "/cluster/reboot"
@@ -57,3 +57,22 @@ async def test_an_operator_reboots_nothing(admin, world):
     key, _ = await make_key(world, admin, "operator", role="operator")
     assert (await key.send("POST", PATH, {"all": True}))[0] == 403
     assert (await key.send("POST", f"{PATH}/cancel"))[0] == 403
+
+
+async def test_an_order_whose_answer_was_lost_is_not_reported_as_refused(admin, world):
+    order = ("POST", PATH, {"all": True})
+    assert (await admin.request(*order, **{"Idempotency-Key": "first"}))[0] == 200
+    run = await admin.get(PATH)
+    answer(world, CHECK_REBOOT, RebootObstacles(["the reboot of node node-2 is under way"], []))
+    status, again, _ = await admin.request(*order, **{"Idempotency-Key": "first"})
+    assert (status, again["data"]["problems"], await admin.get(PATH)) == (200, [], run)
+    assert (await admin.request(*order, **{"Idempotency-Key": "second"}))[0] == 409
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_a_cluster_with_older_nodes_is_told_to_upgrade_and_not_to_accept_a_gap(dry_run):
+    world = World()
+    await world.found(feature_level=3)
+    answer(world, CHECK_REBOOT, RebootObstacles([], ["node-1: the cluster would lose its quorum"]))
+    status, error = await Client(world, await world.login()).send("POST", PATH, {"all": True, "dry_run": dry_run})
+    assert (status, "level" in error.get("message", "")) == (409, True)
