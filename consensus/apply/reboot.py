@@ -87,7 +87,7 @@ def advance(draft: Draft, command: AdvanceReboot) -> AnyOutcome:
             if not draft.state.nodes[step.node_id].draining:
                 return conflict(f"node {step.node_id!r} was activated meanwhile")
             tasks = sorted(draft.state.list_unfinished_tasks(step.node_id), key=lambda task: task.id)
-            remaining = {task.id: task.status.restart_count for task in tasks if task.serving}
+            remaining = {task.id: task.status.started_at_s for task in tasks if task.serving}
             step = replace(step, stage="rebooting", boot=command.boot, remaining=remaining)
         case "rebooting":
             _restore(draft, step)

@@ -19,8 +19,8 @@ class RebootStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         copies: by volume with data on the node, how many complete copies it had beside the writer before the drain.
         addresses: the floating addresses that the node could hold before the drain.
         boot: the boot of the machine that is to end. The machine obeys no order for another boot.
-        remaining: the `restart_count` of each task that stayed on the node. Until it rises, the task's status is from
-            before the reboot.
+        remaining: the `started_at_s` of each task that stayed on the node. Until it changes, the task's status is from
+            before the reboot. `restart_count` would not tell, since a reboot leaves it as it is.
     """
 
     node_id: str
@@ -32,7 +32,7 @@ class RebootStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     copies: dict[str, int] = {}
     addresses: tuple[str, ...] = ()
     boot: str = ""
-    remaining: dict[str, int] = {}
+    remaining: dict[str, float | None] = {}
 
 
 class RebootRun(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -181,7 +181,7 @@ def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
     stale = [
         task
         for task in map(state.tasks.get, step.remaining)
-        if task is not None and task.serving and task.status.restart_count == step.remaining[task.id]
+        if task is not None and task.serving and task.status.started_at_s == step.remaining[task.id]
     ]
     for name, before in step.replicas.items():
         app = state.apps.get(name)

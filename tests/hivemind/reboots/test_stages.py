@@ -148,7 +148,7 @@ def test_a_status_from_before_the_reboot_does_not_count_as_recovered():
     advance(cluster)
     advance(cluster, boot="second")
     assert look(cluster).message == "app db has 0 of 1 replicas"
-    cluster.report(running(restart_count=1), cluster.tasks("db")[0].id)
+    cluster.report(replace(running(), started_at_s=5000.0), cluster.tasks("db")[0].id)
     advance(cluster)
 
 
