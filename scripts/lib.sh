@@ -66,6 +66,16 @@ ensure_traefik() {
   quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge traefik=3.7
 }
 
+# Sets $gitea to the path of conda-forge's Gitea, where micromamba can install it. Fails otherwise.
+ensure_gitea() {
+  local place=$root/.venv-gitea
+  gitea=$place/bin/gitea
+  [ -x "$gitea" ] && return
+  command -v micromamba >/dev/null || return
+  say "installing Gitea into $place"
+  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge gitea=1.25
+}
+
 # Sets $compose to the path of conda-forge's docker compose, where micromamba can install it. Fails otherwise.
 ensure_compose() {
   local place=$root/.venv-compose

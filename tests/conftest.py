@@ -22,6 +22,7 @@ from tests.support.browser import why_no_browser
 from tests.support.cluster import Cluster
 from tests.support.engine_api import EngineApi
 from tests.support.garbage import RareCollections
+from tests.support.gitea import Gitea, run_gitea, why_no_gitea
 from tests.support.go import why_no_go
 from tests.support.haproxy import why_no_haproxy
 from tests.support.images import BUSYBOX_IMAGE, BusyboxMissing, busybox_archive, find_busybox
@@ -88,6 +89,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(RareCollections())
     config.addinivalue_line("markers", "browser: needs Chromium (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "btrfs: needs root, btrfs and loop devices (scripts/test installs btrfs-progs)")
+    config.addinivalue_line("markers", "gitea: needs Gitea (scripts/test installs it for the soaks where it can)")
     config.addinivalue_line("markers", "go: needs Go and unshare (scripts/test installs golang-go where it can)")
     config.addinivalue_line("markers", "trivy: needs Trivy (scripts/test installs it where it can)")
     config.addinivalue_line("markers", "haproxy: needs HAProxy and root (scripts/test installs it where it can)")
@@ -103,12 +105,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if "btrfs_pool" in getattr(item, "fixturenames", ()):
             item.add_marker("btrfs")
+        if "gitea" in getattr(item, "fixturenames", ()):
+            item.add_marker("gitea")
         for name in {mark.name for mark in item.iter_markers()}:
             by_marker[name].append(item)
     for marker, why_not in (
         ("docker", why_no_docker),
         ("lab", why_no_lab),
         ("btrfs", why_no_btrfs),
+        ("gitea", why_no_gitea),
         ("go", why_no_go),
         ("browser", why_no_browser),
         ("trivy", why_no_trivy),
@@ -203,6 +208,13 @@ def btrfs_pool(tmp_path: Path) -> Iterator[PoolMaker]:
     """Makes real, small storage pools, which end with the test. It marks the test `btrfs`."""
     with ExitStack() as stack:
         yield PoolMaker(tmp_path, stack)
+
+
+@pytest.fixture(scope="module")
+def gitea() -> Iterator[Gitea]:
+    """A real Gitea on loopback, which the tests of a file share. It marks them `gitea`; mark them `soak`, too."""
+    with run_gitea() as server:
+        yield server
 
 
 @pytest.fixture
