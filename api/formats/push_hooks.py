@@ -99,11 +99,11 @@ class Push(Struct, frozen=True):
 
     def may_drop_files(self, spec: PipelineSpec) -> bool:
         """Return whether it may concern the pipeline's paths although its own commits do not."""
-        return self.may_be_forced and self.branch == spec.branch and bool(spec.trigger_config.paths)
+        return self.may_be_forced and self.branch == spec.branch and bool(spec.triggers.paths)
 
     def find_obstacle(self, spec: PipelineSpec) -> str:
         """Return why it begins no run; "" if it does. It may take long for thousands of files."""
-        triggers, tag = spec.trigger_config, self.commit.tag
+        triggers, tag = spec.triggers, self.commit.tag
         if triggers.tags:
             return "" if tag and triggers.takes_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
         if self.branch != spec.branch:

@@ -47,6 +47,7 @@ from consensus.log.features import CONFINED_WORKLOADS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
+from consensus.model.pipeline_stack import PipelineOwner
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
@@ -68,6 +69,7 @@ class PipelineBody(PipelineSpec, frozen=True, kw_only=True):
         webhook_url: gets a POST request when a run begins and when it ends.
         webhook_secret: the name of a secret that signs these requests, as GitHub signs webhooks.
         status_config: the git server shows the status of each commit that is built; by default it does not.
+        stack_config: with it, the pipeline deploys the stack of its name from files in the repository.
     """
 
     name: Reference
@@ -185,13 +187,21 @@ def _rights(call: Call) -> AuthorRights:
     return "cluster" if call.reach.everywhere else "namespaces"
 
 
+def _owner(call: Call, spec: PipelineSpec) -> PipelineOwner | None:
+    """Whoever writes the spec of a stack's pipeline becomes its owner, so that nobody borrows another's rights."""
+    if spec.stack_config is None:
+        return None
+    return PipelineOwner(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
+
+
 async def create(call: Call) -> Response:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
     body = await call.place_new_row(await call.decode_body(PipelineBody))
     spec = _spec(call, body, body.namespace)
-    await call.propose(
-        CreatePipeline(Pipeline(name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call)))
+    row = Pipeline(
+        name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call), owner=_owner(call, spec)
     )
+    await call.propose(CreatePipeline(row))
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
     return Response(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
 
@@ -202,9 +212,8 @@ async def update(call: Call) -> Response:
     body = await call.decode_body(PipelineBody, answer=PipelineDetail)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
-    await call.propose(
-        UpdatePipeline(name=known.name, spec=_spec(call, body, known.namespace), author_rights=_rights(call))
-    )
+    spec = _spec(call, body, known.namespace)
+    await call.propose(UpdatePipeline(known.name, spec, author_rights=_rights(call), owner=_owner(call, spec)))
     return Response(Message(id=short(known.name), message="Pipeline updated successfully"))
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.model.container import HIDDEN
 
 T = TypeVar("T")
-_FIELDS = ("env", "environment", "build_args")
+_FIELDS = ("env", "environment", "build_args", "variables")
 
 
 def without_env_values(value: T) -> T:

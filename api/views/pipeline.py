@@ -11,6 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineDeployment, PipelineRuns, PipelineTests
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import PipelineRun
+from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import Duration
@@ -51,6 +52,7 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
         cache_config: directories that stay between runs.
         run_config: how long a run may take, and how many are kept.
         steps: commands in containers; empty if `build_command` and `test_command` say them.
+        stack_config: the files of the stack that it deploys; null for the pipeline of an app.
     """
 
     build_config: PipelineBuild
@@ -65,6 +67,7 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
     steps: list[PipelineStep]
     cache_config: PipelineCache
     run_config: PipelineRuns
+    stack_config: PipelineStack | None = None
 
 
 def last_runs(state: State) -> dict[str, PipelineRun]:
@@ -107,4 +110,5 @@ def pipeline_detail(row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
         steps=spec.steps,
         cache_config=spec.cache_config,
         run_config=spec.run_config,
+        stack_config=spec.stack_config,
     )

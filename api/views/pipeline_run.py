@@ -26,7 +26,7 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counts the runs of the pipeline.
-        reason: why it began: manual, push, schedule or rerun.
+        reason: why it began: manual, push, schedule, rerun or rollback.
         commit_hash, commit_message, author: null until the repository has been read.
         tag: the tag that it builds; null for the commit of a branch.
         status: pending, running, success, failed or canceled.

@@ -266,6 +266,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CreatePipeline: pipeline.create,
     commands.UpdatePipeline: pipeline.update,
     commands.DeletePipeline: pipeline.delete,
+    commands.RollBackPipeline: pipeline.roll_back,
     commands.TriggerPipeline: pipeline.trigger,
     commands.SetPipelineHook: pipeline.set_hook,
     commands.PushToPipeline: pipeline.push,

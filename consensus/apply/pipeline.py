@@ -11,12 +11,14 @@ from consensus.commands import (
     CreatePipeline,
     DeletePipeline,
     PushToPipeline,
+    RollBackPipeline,
     SchedulePipeline,
     SetPipelineHook,
     TriggerPipeline,
     UpdatePipeline,
 )
 from consensus.model.event import EventType
+from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, RunState
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, invalid, not_found
@@ -31,6 +33,8 @@ DELIVERIES = 50
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
     now_s = draft.time_s
     row = replace(command.row, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
+    if row.spec.stack_config is not None and short(row.name) != row.namespace:
+        return invalid(f"namespace: expected {short(row.name)!r}: a stack lives in the namespace of its name")
     return _unknown_secret(draft, row) or rows.create(draft, CreatePipeline(row))
 
 
@@ -38,7 +42,14 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
-    row = replace(known, spec=command.spec, author_rights=command.author_rights, updated_at_s=draft.time_s)
+    # A client of an earlier version drops the field when it writes back what it has read.
+    if known.spec.stack_config is not None and command.spec.stack_config is None:
+        return invalid(f"stack_config: required, because pipeline {short(known.name)!r} deploys a stack")
+    if known.spec.stack_config is None and command.spec.stack_config is not None:
+        return invalid(f"stack_config: expected none, because pipeline {short(known.name)!r} was not made for a stack")
+    row = replace(
+        known, spec=command.spec, author_rights=command.author_rights, owner=command.owner, updated_at_s=draft.time_s
+    )
     if row.spec.trigger_config != known.spec.trigger_config:
         # Due times of the new schedule before this change must not begin runs.
         row = replace(row, scheduled_until_s=draft.time_s)
@@ -110,6 +121,14 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
     if pipeline is None:
         return not_found("pipeline", command.name)
     return begin(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
+
+
+def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
+    """`newest` stays, so that polling does not take the head of the branch for a new push."""
+    pipeline = draft.state.pipelines.get(command.name)
+    if pipeline is None:
+        return not_found("pipeline", command.name)
+    return begin(draft, pipeline, "rollback", command.commit)
 
 
 def schedule(draft: Draft, command: SchedulePipeline) -> AnyOutcome:

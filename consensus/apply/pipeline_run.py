@@ -46,7 +46,7 @@ from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
 
 MOST_WAITING = 20
-BY_USERS = ("manual", "rerun")
+BY_USERS = ("manual", "rerun", "rollback")
 """Reasons of runs."""
 _ENDS = {
     RunState.SUCCESS: EventType.PIPELINE_RUN_SUCCEEDED,

@@ -153,6 +153,7 @@ from consensus.commands.pipeline import (
     EndPipelineRun,
     PushToPipeline,
     RerunPipeline,
+    RollBackPipeline,
     SchedulePipeline,
     SetPipelineHook,
     TriggerPipeline,
@@ -393,6 +394,7 @@ AnyCommand = (
     | DeletePipeline
     | TriggerPipeline
     | RerunPipeline
+    | RollBackPipeline
     | SchedulePipeline
     | CancelPipelineRun
     | AssignPipelineRun

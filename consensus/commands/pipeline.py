@@ -5,6 +5,7 @@ from __future__ import annotations
 from consensus.commands.base import Command, CreateRow
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, RunState
+from consensus.model.pipeline_stack import PipelineOwner
 
 
 class CreatePipeline(CreateRow[Pipeline], frozen=True):
@@ -17,6 +18,7 @@ class UpdatePipeline(Command, frozen=True, omit_defaults=True):
     name: str
     spec: PipelineSpec
     author_rights: AuthorRights = "nodes"
+    owner: PipelineOwner | None = None
 
 
 class DeletePipeline(Command, frozen=True):
@@ -43,6 +45,13 @@ class RerunPipeline(Command, frozen=True):
     """Begins a run with the commit of another one, at a user's request."""
 
     run_id: str
+
+
+class RollBackPipeline(Command, frozen=True):
+    """Begins a run with an earlier commit, at a user's request. The next push is deployed as usual."""
+
+    name: str
+    commit: Commit
 
 
 class SetPipelineHook(Command, frozen=True):

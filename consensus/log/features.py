@@ -69,6 +69,7 @@ from consensus.commands.pipeline import (
     EndPipelineRun,
     PushToPipeline,
     RerunPipeline,
+    RollBackPipeline,
     SchedulePipeline,
     SetPipelineHook,
     TriggerPipeline,
@@ -141,7 +142,7 @@ from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.origin import Origin
-from consensus.model.pipeline import Pipeline, PipelineBuild
+from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
@@ -267,6 +268,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportCopies: 4,
     SealMountOptions: 4,
     StopApp: 4,
+    RollBackPipeline: 4,
     StartApp: 4,
     DismissDeployment: 4,
     AdvanceReboot: 4,
@@ -388,6 +390,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (PipelineBuild, "submodules"): 4,
     (PipelineBuild, "lfs"): 4,
     (UpdatePipeline, "author_rights"): 4,
+    (PipelineSpec, "stack_config"): 4,
+    (Pipeline, "owner"): 4,
+    (UpdatePipeline, "owner"): 4,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,
     (AuditNote, "key_id"): 4,

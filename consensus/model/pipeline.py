@@ -1,4 +1,4 @@
-"""Pipelines build, test and deploy an app from a git repository. Each time is a run (pipeline_run.py)."""
+"""Pipelines build, test and deploy an app or a stack from a git repository. Each time is a run (pipeline_run.py)."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
+from msgspec.structs import replace
 
 from consensus.model.app_spec import MAX_REPLICAS
 from consensus.model.commit_status import CommitStatus
 from consensus.model.container import image_problems
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.pipeline_cache import PipelineCache
+from consensus.model.pipeline_stack import PipelineOwner, PipelineStack
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
@@ -108,6 +110,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         webhook_url: gets a POST request when a run begins and when it ends.
         webhook_secret: the name of a secret that signs these requests, as GitHub signs webhooks.
         status_config: the git server shows the status of each commit that is built; by default it does not.
+        stack_config: with it, the pipeline deploys the stack of its name from files in the repository.
     """
 
     repository_url: Url
@@ -124,6 +127,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     webhook_url: Annotated[str, Meta(max_length=2048)] = ""
     webhook_secret: Name | None = None
     status_config: CommitStatus | None = None
+    stack_config: PipelineStack | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""
@@ -143,6 +147,10 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         elif self.webhook_secret is not None:
             yield "webhook_url", "required with webhook_secret"
         yield from self._status_problems()
+        if self.stack_config is not None:
+            yield from ((f"stack_config.{name}", text) for name, text in self.stack_config.problems())
+            if self.deployment_config is not None:
+                yield "deployment_config", "expected none with stack_config: the files of the stack describe its apps"
         config = self.deployment_config
         if config is not None and config.strategy is not None:
             if isinstance(config.strategy, ABTesting):
@@ -179,6 +187,14 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield "status_config.secret", "required without repository_secret: it has the access token"
 
     @property
+    def triggers(self) -> PipelineTriggers:
+        """`trigger_config`, with the folder of a stack as the default of its paths."""
+        given = self.trigger_config
+        if self.stack_config is None or given.paths or given.tags:
+            return given
+        return replace(given, paths=self.stack_config.patterns)
+
+    @property
     def commands(self) -> list[PipelineStep]:
         """The steps with commands: `steps`, or those that `build_command` and `test_command` stand for."""
         if self.steps:
@@ -200,6 +216,8 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         """The names of the secrets that it uses, by the path of their field."""
         steps = enumerate(self.steps)
         used = {f"steps[{i}].secrets[{k}].name": each.name for i, one in steps for k, each in enumerate(one.secrets)}
+        if self.stack_config is not None:
+            used |= {f"stack_config.{name}": secret for name, secret in self.stack_config.secrets.items()}
         others = {
             "repository_secret": self.repository_secret,
             "webhook_secret": self.webhook_secret,
@@ -238,6 +256,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         scheduled_until_s: the last instant of the schedule that has begun a run, in Unix seconds.
         newest: the newest commit of the branch, or the newest tag, that a run was begun for.
         author_rights: of the user who last wrote the spec. Runs do nothing that this user could not do.
+        owner: of a pipeline that deploys a stack; otherwise None.
     """
 
     name: str
@@ -251,6 +270,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     newest: str = ""
     scheduled_until_s: float = 0.0
     author_rights: AuthorRights = "nodes"
+    owner: PipelineOwner | None = None
 
     @property
     def app(self) -> str:

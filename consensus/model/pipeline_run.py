@@ -78,7 +78,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         number: counts the runs of the pipeline, from 1.
-        reason: why it began, in one word: ``manual``, ``push``, ``schedule``, ``rerun``.
+        reason: why it began, in one word: ``manual``, ``push``, ``schedule``, ``rerun``, ``rollback``.
         attempt: counts the nodes that the run was given to; reports of earlier ones are refused.
         steps: those that the present attempt has reached.
         commit: fixed by the first attempt.

@@ -133,6 +133,7 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.UpdatePipeline: ("pipelines", "name"),
     commands.DeletePipeline: ("pipelines", "name"),
     commands.TriggerPipeline: ("pipelines", "name"),
+    commands.RollBackPipeline: ("pipelines", "name"),
     commands.SetPipelineHook: ("pipelines", "name"),
     commands.PushToPipeline: ("pipelines", "name"),
     commands.RerunPipeline: ("pipeline_runs", "run_id"),

@@ -143,7 +143,7 @@ class PipelinePoller:
 
     async def _concerns(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
         """Whether files of the pipeline's paths have changed since the last commit that it has built."""
-        triggers, built = pipeline.spec.trigger_config, pipeline.newest
+        triggers, built = pipeline.spec.triggers, pipeline.newest
         if not triggers.paths or not is_commit_id(built):
             return True  # It was triggered by tags until now, or never.
         looked = triggers, built, found.hash

@@ -337,6 +337,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.UpdatePipeline(rng.choice(_PIPELINES), _pipeline(rng)),
     lambda rng, _: c.DeletePipeline(rng.choice(_PIPELINES)),
     lambda rng, _: c.TriggerPipeline(rng.choice(_PIPELINES), rng.choice(["", "v1"])),
+    lambda rng, _: c.RollBackPipeline(rng.choice(_PIPELINES), Commit("a" * 40)),
     lambda rng, _: c.PushToPipeline(rng.choice(_PIPELINES), rng.choice("xyz"), Commit(hash=rng.choice("ab") * 40)),
     lambda rng, state: c.AssignPipelineRun(_some_pipeline_run(rng, state), rng.choice(_NODES)),
     lambda rng, state: c.AdvancePipelineRun(_some_pipeline_run(rng, state), rng.randint(1, 2), "build"),

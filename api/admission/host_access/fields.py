@@ -26,6 +26,7 @@ from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.mounts import BindMount, DataDirectory, DataMount, ScratchMount, VolumeMount
 from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
 from consensus.model.pipeline_cache import PipelineCache
+from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep, StepSecret
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.resources import Resources
@@ -206,7 +207,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         # Nodes refuse URLs that lead to themselves (runtime/user_urls.py). Git gets only HTTPS and checked refs.
         **_all(CONFINED, "repository_url branch webhook_url status_config"),
         **_all(CONFINED, "repository_secret webhook_secret build_config test_config steps cache_config"),
-        "deployment_config": CONFINED,
+        **_all(CONFINED, "deployment_config stack_config"),
         **_all(FREE, "poll_interval trigger_config run_config"),
     },
     PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile submodules lfs"),
@@ -215,6 +216,8 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     StepSecret: _all(CONFINED, "name env target"),
     PipelineCache: {"paths": CONFINED, "size": FREE},
     PipelineDeployment: {**_all(CONFINED, "strategy app"), **_all(FREE, "environment replicas")},
+    # The deploy itself is a request of the pipeline's owner, which is checked like any other.
+    PipelineStack: _all(CONFINED, "path files profiles format variables variables_secret secret_variables"),
     PipelineTriggers: _all(FREE, "paths tags schedule time_zone"),
     PipelineRuns: _all(FREE, "timeout history"),
     CommitStatus: _all(CONFINED, "type secret api_url"),

@@ -38,6 +38,7 @@ class AsyncPipelineMethods(AsyncOperations):
         webhook_url: str | None = None,
         webhook_secret: str | None = None,
         status_config: Mapping[str, Any] | None = None,
+        stack_config: Mapping[str, Any] | None = None,
         namespace: str | None = None,
     ) -> models.Pipeline:
         """Create a pipeline, which builds, tests and deploys an app from a git repository."""
@@ -58,6 +59,7 @@ class AsyncPipelineMethods(AsyncOperations):
                 "webhook_url": webhook_url,
                 "webhook_secret": webhook_secret,
                 "status_config": status_config,
+                "stack_config": stack_config,
                 "namespace": namespace,
             }
         )
@@ -86,6 +88,7 @@ class AsyncPipelineMethods(AsyncOperations):
         webhook_url: str | None = None,
         webhook_secret: str | None = None,
         status_config: Mapping[str, Any] | None = None,
+        stack_config: Mapping[str, Any] | None = None,
         namespace: str | None = None,
     ) -> models.Done:
         """Replace the settings of a pipeline. Its webhook stays."""
@@ -106,6 +109,7 @@ class AsyncPipelineMethods(AsyncOperations):
                 "webhook_url": webhook_url,
                 "webhook_secret": webhook_secret,
                 "status_config": status_config,
+                "stack_config": stack_config,
                 "namespace": namespace,
             }
         )

@@ -45,6 +45,7 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
         cache_config: directories that stay between runs.
         run_config: how long a run may take, and how many are kept.
         steps: commands in containers; empty if `build_command` and `test_command` say them.
+        stack_config: the files of the stack that it deploys; null for the pipeline of an app.
     """
 
     id: str
@@ -69,6 +70,7 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
     steps: list[dict[str, Any]]
     cache_config: dict[str, Any]
     run_config: dict[str, Any]
+    stack_config: dict[str, Any] | None = None
 
 
 class Trigger(Struct, frozen=True, kw_only=True):
@@ -116,7 +118,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counts the runs of the pipeline.
-        reason: why it began: manual, push, schedule or rerun.
+        reason: why it began: manual, push, schedule, rerun or rollback.
         commit_hash: null until the repository has been read.
         commit_message: null until the repository has been read.
         author: null until the repository has been read.

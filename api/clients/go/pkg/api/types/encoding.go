@@ -674,6 +674,18 @@ func (c CommitStatus) MarshalJSON() ([]byte, error) {
 	return marshal(plain(c), c.rest)
 }
 
+// UnmarshalJSON keeps the fields that PipelineStack lacks.
+func (p *PipelineStack) UnmarshalJSON(data []byte) error {
+	type plain PipelineStack
+	return unmarshal(data, (*plain)(p), &p.rest)
+}
+
+// MarshalJSON adds the fields that PipelineStack lacks.
+func (p PipelineStack) MarshalJSON() ([]byte, error) {
+	type plain PipelineStack
+	return marshal(plain(p), p.rest)
+}
+
 // UnmarshalJSON keeps the fields that JobSpec lacks.
 func (j *JobSpec) UnmarshalJSON(data []byte) error {
 	type plain JobSpec

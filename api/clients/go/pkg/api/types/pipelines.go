@@ -41,8 +41,10 @@ type Pipeline struct {
 	WebhookSecret string `json:"webhook_secret,omitempty"`
 	// StatusConfig: the git server shows the status of each commit that is built; by default it does not.
 	StatusConfig *CommitStatus `json:"status_config,omitempty"`
-	Message      string        `json:"message,omitempty"`
-	Warnings     []string      `json:"warnings,omitempty"`
+	// StackConfig: with it, the pipeline deploys the stack of its name from files in the repository.
+	StackConfig *PipelineStack `json:"stack_config,omitempty"`
+	Message     string         `json:"message,omitempty"`
+	Warnings    []string       `json:"warnings,omitempty"`
 
 	rest string // of a newer server
 }
@@ -170,6 +172,28 @@ type CommitStatus struct {
 	rest string // of a newer server
 }
 
+// PipelineStack is part of what POST /cicd/pipelines takes. Which files of the repository describe the stack, and the
+// variables that they get.
+type PipelineStack struct {
+	// Path: the folder in the repository; by default its root. Pushes that change nothing in it are ignored, unless
+	// trigger_config has paths or tags.
+	Path string `json:"path,omitempty"`
+	// Files: compose files, manifests or a chart's files of values, relative to Path; by default the usual ones.
+	Files []string `json:"files,omitempty"`
+	// Profiles: of a compose project.
+	Profiles []string `json:"profiles,omitempty"`
+	// Format: auto goes by the files in the folder.
+	Format string `json:"format,omitempty"`
+	// Variables: for the files. They win over those of VariablesSecret.
+	Variables map[string]string `json:"variables,omitempty"`
+	// VariablesSecret: the name of a secret with variables in the form of a .env file.
+	VariablesSecret string `json:"variables_secret,omitempty"`
+	// SecretVariables: variables with the values of secrets, each with the name of its secret.
+	SecretVariables map[string]string `json:"secret_variables,omitempty"`
+
+	rest string // of a newer server
+}
+
 // PipelineDetail is a pipeline with its settings.
 type PipelineDetail struct {
 	ID             string        `json:"id"`
@@ -204,6 +228,8 @@ type PipelineDetail struct {
 	CacheConfig PipelineCache `json:"cache_config"`
 	// RunConfig: how long a run may take, and how many are kept.
 	RunConfig PipelineRuns `json:"run_config"`
+	// StackConfig: the files of the stack that it deploys; null for the pipeline of an app.
+	StackConfig *PipelineStack `json:"stack_config"`
 }
 
 // Trigger is the id of a new run.
@@ -231,7 +257,7 @@ type PipelineRun struct {
 	Namespace  string `json:"namespace"`
 	// Number: counts the runs of the pipeline.
 	Number int `json:"number"`
-	// Reason: why it began: manual, push, schedule or rerun.
+	// Reason: why it began: manual, push, schedule, rerun or rollback.
 	Reason string `json:"reason"`
 	// CommitHash: null until the repository has been read.
 	CommitHash string `json:"commit_hash"`

@@ -1,0 +1,93 @@
+"""A stack as the target of a pipeline, which then has the stack's name and lives in its namespace."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct, field
+
+from consensus.model.namespace import Name
+from consensus.model.pipeline_step import inner_path_problems, variable_problems
+
+StackFormat = Literal["auto", "compose", "kubernetes", "helm"]
+_File = Annotated[str, Meta(min_length=1, max_length=1024)]
+_Profile = Annotated[str, Meta(min_length=1, max_length=255)]
+
+
+class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Which files of the repository describe the stack, and the variables that they get.
+
+    Attributes:
+        path: the folder in the repository; by default its root. Pushes that change nothing in it are ignored, unless
+            `trigger_config` has paths or tags.
+        files: compose files, manifests or a chart's files of values, relative to `path`; by default the usual ones.
+        profiles: of a compose project.
+        format: `auto` goes by the files in the folder.
+        variables: for the files. They win over those of `variables_secret`.
+        variables_secret: the name of a secret with variables in the form of a ``.env`` file.
+        secret_variables: variables with the values of secrets, each with the name of its secret.
+    """
+
+    path: Annotated[str, Meta(max_length=1024)] = ""
+    files: Annotated[list[_File], Meta(max_length=100)] = field(default_factory=list)
+    profiles: Annotated[list[_Profile], Meta(max_length=100)] = field(default_factory=list)
+    format: StackFormat = "auto"
+    variables: dict[str, str] = field(default_factory=dict)
+    variables_secret: Name | None = None
+    secret_variables: dict[str, Name] = field(default_factory=dict)
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        yield from inner_path_problems("path", self.path)
+        if not self.path.isprintable():
+            yield "path", f"expected a path without control characters, got {self.path!r}"
+        for i, name in enumerate(self.files):
+            if not name.isprintable() or name.startswith("/") or self.locate(name).split("/")[0] == "..":
+                yield f"files[{i}]", f"expected a path in the repository, got {name!r}"
+        for i, profile in enumerate(self.profiles):
+            if not profile.isprintable():
+                yield f"profiles[{i}]", f"expected the name of a profile, got {profile!r}"
+        if self.profiles and self.format not in ("auto", "compose"):
+            yield "profiles", f"expected none with the format {self.format}: only compose files have profiles"
+        yield from variable_problems("variables", self.variables)
+        yield from variable_problems("secret_variables", self.secret_variables)
+        for name in sorted(self.variables.keys() & self.secret_variables.keys()):
+            yield f"secret_variables.{name}", "is set by variables, too"
+
+    def locate(self, name: str) -> str:
+        """Return the path in the repository of the file `name`, which is relative to the folder."""
+        return posixpath.normpath(posixpath.join(self.path, name))
+
+    @property
+    def patterns(self) -> list[str]:
+        """The patterns for the folder and for `files`; empty if the folder is the whole repository."""
+        folder = self.locate(".")
+        if folder == ".":
+            return []
+        outside = [path for path in map(self.locate, self.files) if not f"{path}/".startswith(f"{folder}/")]
+        return [_escape(path) for path in (folder, *outside)]
+
+    @property
+    def secrets(self) -> dict[str, str]:
+        """The names of the secrets that it uses, by the path of their field."""
+        used = {f"secret_variables.{name}": secret for name, secret in self.secret_variables.items()}
+        return used if self.variables_secret is None else {"variables_secret": self.variables_secret, **used}
+
+
+def _escape(path: str) -> str:
+    """Return the pattern that matches `path`, and what is in it. Patterns lose spaces at their ends."""
+    return re.sub(r"[*?\[\\!#]", r"\\\g<0>", path).replace(" ", "[ ]")
+
+
+class PipelineOwner(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Who last wrote the spec of a stack's pipeline. Each run deploys with the rights that they have then.
+
+    Attributes:
+        key_id: the API key that they used, which limits these rights; "" after a login.
+    """
+
+    user_id: str
+    key_id: str = ""
