@@ -40,7 +40,7 @@ from runtime.addresses.services import (
     ProbeResult,
     Sources,
 )
-from runtime.addresses.sites import Site, find_holding, find_site, list_peers
+from runtime.addresses.sites import Site, add_former_peers, find_holding, find_site, list_peers
 from runtime.addresses.vrrp import Instance, Weight, render_config
 from runtime.backoff import Backoff
 from runtime.container_access import EngineRefusal, GatewayError
@@ -278,28 +278,35 @@ class AddressHolder:
     def _plan(self) -> dict[str, Instance]:
         state, instances = self._fsm.state, {}
         for address, site in self._find_sites(self._own).items():
-            row, holding = state.addresses[address], find_holding(address, self._own)
+            row = state.addresses[address]
             # keepalived would take an address of the machine's own from it.
-            if holding is not None and not holding.is_single:
+            if self._find_foreign(address, self._own) is not None:
                 continue
             if self._introduced.get(address) != site.source:
                 self._sources_changed.set()
                 continue
+            peers = list_peers(address, site, self._list_others(row), self._told, self._own)
             instances[address] = Instance(
                 address=address,
                 router_id=row.router_id,
                 interface=site.interface,
                 source=site.source,
-                peers=list_peers(address, site, self._list_others(row), self._told, self._own),
+                peers=add_former_peers(peers, site, self._instances.get(address)),
             )
         # A node that has lost its label stays until it has handed the address over.
         moving = (address for address, handover in self._handovers.items() if not handover.moved.is_set())
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
+    def _find_foreign(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
+        """Return the address if the machine has it, and this node's keepalived cannot have added it."""
+        holding = find_holding(address, own)
+        # Until the record is loaded, any single address may be keepalived's.
+        may_be_ours = address in self._instances or self._nursery is None
+        return None if holding is None or (holding.is_single and may_be_ours) else holding
+
     async def _release(self) -> None:
         """End keepalived. If it was killed, remove its addresses, for which another node answers by now."""
-        ours = {*self._instances, *(row.address for row in self._list_rows())}
-        for orphan in await release(self._keepalived, ours):
+        for orphan in await release(self._keepalived, self._instances):
             log.warning("orphaned_address_removed", address=orphan.ip, interface=orphan.interface)
         self._own = await trio.to_thread.run_sync(kernel.read_addresses)
 
@@ -406,9 +413,9 @@ class AddressHolder:
         if row is None:
             yield "the node is no candidate"
             return
-        site, holding = self._find_site(row, own), find_holding(address, own)
-        if holding is not None and not holding.is_single:
-            yield f"the machine has {holding.address} as an address of its own on {holding.interface}"
+        site, foreign = self._find_site(row, own), self._find_foreign(address, own)
+        if foreign is not None:
+            yield f"the machine has {foreign.address} as an address of its own on {foreign.interface}"
         if site is None:
             on_named = f"the machine has no IPv{6 if row.is_ipv6 else 4} address on {row.interface}"
             yield on_named if row.interface else "the machine has no interface with a subnet that contains the address"

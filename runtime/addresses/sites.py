@@ -11,6 +11,9 @@ from consensus.model.address import FloatingAddress
 from consensus.model.node import Node
 from runtime.addresses.kernel import LOOPBACK, OwnAddress
 from runtime.addresses.probe import Link, choose_link
+from runtime.addresses.vrrp import Instance
+
+MOST_FORMER_PEERS = 16
 
 
 class Site(Struct, frozen=True):
@@ -66,6 +69,18 @@ def list_peers(
         if source is not None and source.version == version:
             peers.add(str(source))
     return tuple(sorted(peers - {site.source}))
+
+
+def add_former_peers(peers: tuple[str, ...], site: Site, before: Instance | None) -> tuple[str, ...]:
+    """Return `peers` and the latest other peers of `before`, if that was on the same interface.
+
+    A node that ceases to be a candidate while its daemon is down still runs keepalived, which would claim the address
+    as soon as it heard no adverts.
+    """
+    if before is None or before.interface != site.interface:
+        return peers
+    former = [each for each in before.peers if each not in peers and each != site.source]
+    return (*peers, *former[:MOST_FORMER_PEERS])
 
 
 def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -6,6 +6,7 @@ import os
 from functools import partial
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 from consensus.commands import DeleteAddress, LabelNode
@@ -17,6 +18,7 @@ from runtime.addresses.probe import probe
 from runtime.addresses.remains import remove_all
 from runtime.addresses.services import ADDRESS_PROBE, AddressStatus, ProbeRequest
 from runtime.addresses.sites import Site
+from runtime.addresses.vrrp import ADVERT_S
 from runtime.data_mounts.memory_folder import MemoryFolder
 from tests.runtime.addresses.lan import PORT, V4, V6, ask_name, open_lan, until
 from tests.runtime.network.conftest import own_network  # noqa: F401
@@ -234,16 +236,34 @@ async def test_only_nodes_with_the_label_take_part(lan_of):
 
 
 @soak
-async def test_a_machine_keeps_an_address_of_its_own(lan_of):
+@pytest.mark.parametrize(("own", "bits", "other"), [(V4, 24, V6), (V4, 32, V6), (V6, 128, V4)])
+async def test_a_machine_keeps_an_address_of_its_own(lan_of, own, bits, other):
+    """DHCPv6 gives out single addresses, and so may a keepalived of the machine's owner."""
     async with lan_of(0) as lan:
         await lan.create(V4, V6)
         host = await lan.add_node()
-        host.sh(f"ip address add {V4}/24 dev eth0")
-        await lan.wait_for_holder(V6)
-        assert "an address of its own" in (await host.ask_status())[V4].problem
+        host.sh(f"ip address add {own}/{bits} dev eth0")
+        await lan.wait_for_holder(other)
+        assert "an address of its own" in (await host.ask_status())[own].problem
         with host.inside():
             await host.holder.remove()
-        assert (host.holds(V4), host.holds(V6)) == (True, False)
+        assert (host.holds(own), host.holds(other)) == (True, False)
+
+
+@soak
+async def test_a_node_that_is_removed_while_its_daemon_is_down_does_not_claim_the_address(lan_of):
+    async with lan_of(1) as lan:
+        await lan.create(V4)
+        holder = await lan.wait_for_holder(V4)
+        await lan.hear_adverts(removed := await lan.add_node(), 5)
+        await lan.wait_until_fit(V4)
+        await removed.stop_daemon()
+        fsm = lan.cluster.fsm
+        fsm.state = replace(fsm.state, nodes=fsm.state.nodes.delete(removed.name))
+        await until(lambda: removed.name not in holder.holder._told, "the holder to notice")
+        with trio.move_on_after(20 * ADVERT_S):
+            await lan.hear_adverts(removed, 10)
+        assert (holder.holds(V4), removed.count_elections()) == (True, 0)
 
 
 @soak
