@@ -104,22 +104,39 @@ class PolicyCheck:
         target = state.tasks.get(backend.task_id)
         if isinstance(frontend, ServiceAddress) and not self._share_network(state, client, target):
             return False
+        if not backend.node_id and self._may_be_internal(state, client):
+            return False
         if not state.network_policies:
             return True
-        if ":" in client and ipaddress.ip_address(client).is_link_local:
-            # It may be any container of this node: their link-local addresses are not known.
+        if _is_link_local(client):
             return False
-        if self._indexed.tasks is not state.tasks:
-            self._by_address = {address: task for task in state.tasks.values() for address in task.addresses if address}
-        if self._indexed.network_policies is not state.network_policies:
-            self._policies = [policy.everywhere for policy in state.network_policies.values()]
-        self._indexed, policies = state, self._policies
+        self._index(state)
+        policies = self._policies
         source, protocol, port = self._by_address.get(client), frontend.protocol, backend.container_port
         sources = self._list_starting(state, client) if source is None else [source]
         remote = target, backend.address
         if not all(_is_permitted(state, policies, "egress", each, remote, protocol, port) for each in sources):
             return False
         return target is None or _is_permitted(state, policies, "ingress", target, (source, client), protocol, port)
+
+    def _index(self, state: State) -> None:
+        if self._indexed.tasks is not state.tasks:
+            self._by_address = {address: task for task in state.tasks.values() for address in task.addresses if address}
+        if self._indexed.network_policies is not state.network_policies:
+            self._policies = [policy.everywhere for policy in state.network_policies.values()]
+        self._indexed = state
+
+    def _may_be_internal(self, state: State, client: str) -> bool:
+        """Return whether `client` may be a container that must reach nothing outside of the cluster."""
+        self._index(state)
+        if (source := self._by_address.get(client)) is not None:
+            sources = [source]
+        elif _is_link_local(client):
+            sources = [task for task in state.list_node_tasks(self._node_id) if not task.ended]
+        else:
+            sources = self._list_starting(state, client)
+        isolations = (state.find_isolation(state.resolve_spec(task)) for task in sources)
+        return any(each is not None and each.internal for each in isolations)
 
     def _share_network(self, state: State, client: str, target: Task | None) -> bool:
         """Whether `client` may connect to a virtual address that leads to `target`, or to an external endpoint (None).
@@ -149,6 +166,11 @@ class PolicyCheck:
     def _is_this_node(self, state: State, client: str) -> bool:
         node = state.nodes.get(self._node_id)
         return ipaddress.ip_address(client).is_loopback or (node is not None and client == node.facts.address)
+
+
+def _is_link_local(client: str) -> bool:
+    """Return whether `client` may be any container of this node, since their link-local addresses are not known."""
+    return ":" in client and ipaddress.ip_address(client).is_link_local
 
 
 def _is_permitted(

@@ -6,12 +6,13 @@ from ipaddress import ip_address, ip_network
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.published_port import PublishedPort
 from runtime.network.policy_check import Clients, PolicyCheck, clients_of
 from runtime.network.routes import Backend, ServiceAddress
-from tests.consensus.making import spec
+from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, policy, serve
 
 WEB, DB, OTHER = "10.244.0.2", "10.244.1.2", "10.244.1.3"
@@ -102,6 +103,25 @@ def test_a_container_does_not_evade_its_policy_by_ipv6() -> None:
     assert find_allowed() == clients
     feed.accepted(c.CreateNetworkPolicy(policy(**OF_WEB, policy_types=["egress"])))
     assert find_allowed() == {"2001:db8::7"}
+
+
+@pytest.mark.parametrize("internal", [False, True])
+def test_an_internal_container_reaches_no_external_endpoint_through_a_published_port(internal: bool) -> None:
+    feed = overlay_cluster()
+    feed.accepted(c.DeployApp(spec("db", 2, internal=internal)))
+    for task, (node_id, address) in zip(feed.tasks("db"), (("n1", WEB), ("n2", DB)), strict=True):
+        feed.accepted(c.PlaceTasks([c.Placement(task.id, node_id)]))
+        feed.report(replace(running(), ip_address=address), task.id)
+    replica = Backend(serve(feed, "other", {OTHER: "n2"})[0], "n2", 80, OTHER, 80)
+    add_ipv6(feed)
+    strangers = {OUTSIDE, "2001:db8::7"}
+    clients = {*strangers, "fe80::2", *(address for task in feed.tasks("db") for address in task.addresses)}
+
+    def find_allowed(backend: Backend) -> set[str]:
+        return {client for client in clients if PolicyCheck("n1").allows(feed.state, client, backend, PUBLISHED)}
+
+    assert find_allowed(replica) == clients
+    assert find_allowed(Backend("", "", 80, "198.51.100.9", 80)) == (strangers if internal else clients)
 
 
 def _may_connect(clients: Clients, client: str) -> bool:
