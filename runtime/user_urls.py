@@ -55,11 +55,12 @@ class UserUrls:
 
     Args:
         allowed: the addresses of this machine and its links that URLs may lead to.
-        leads_to_apps: whether this node has opened a TCP port for apps.
+        leads_to_apps: whether this node has opened a TCP port for apps. Takes the port, and whether IPv6 is meant:
+            another program may have the same port for the other version of IP.
     """
 
     def __init__(
-        self, allowed: Iterable[Network] = (), leads_to_apps: Callable[[int], bool] = lambda port: False
+        self, allowed: Iterable[Network] = (), leads_to_apps: Callable[[int, bool], bool] = lambda port, ipv6: False
     ) -> None:
         self._allowed = tuple(allowed)
         self._leads_to_apps = leads_to_apps
@@ -95,10 +96,12 @@ class UserUrls:
         except UnicodeError:
             raise OSError("this cannot be the name of a host") from None
         addresses = list(dict.fromkeys(ipaddress.ip_address(item[4][0]) for item in found))
-        to_apps = port is not None and self._leads_to_apps(port)
-        own = set[Address]() if to_apps else set(own_addresses())
-        if cluster is not None:
-            own |= {_unmapped(each) for each in addresses if is_of_node(cluster, str(each), at_port_of_apps=to_apps)}
+        of_machine, own = own_addresses(), set[Address]()
+        for each in map(_unmapped, addresses):
+            to_apps = port is not None and self._leads_to_apps(port, each.version == 6)
+            is_of_cluster = cluster is not None and is_of_node(cluster, str(each), at_port_of_apps=to_apps)
+            if is_of_cluster or (each in of_machine and not to_apps):
+                own.add(each)
         usable = [address for address in addresses if may_lead_to(address, own, self._allowed)]
         if not usable:
             where = host if host == str(addresses[0]) else f"{host}, {addresses[0]}"

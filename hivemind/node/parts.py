@@ -164,9 +164,9 @@ class Parts:
             Part("upgrade", self.upgrader.run, optional=False),
         ]
 
-    def _leads_to_apps(self, port: int) -> bool:
-        """Whether this node has opened a TCP port for apps."""
-        return self.network.mesh.has_opened(port) or self.proxy.has_opened(port)
+    def _leads_to_apps(self, port: int, ipv6: bool) -> bool:
+        """Whether this node has opened a TCP port for apps, for IPv6 or else for IPv4."""
+        return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
 
 
 def _make_orchestrator(core: NodeCore, cluster: ClusterParts, containers: ContainerGateway) -> Orchestrator:

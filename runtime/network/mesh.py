@@ -84,8 +84,9 @@ class MeshConfig(Struct, frozen=True, kw_only=True):
 
 
 class _Listener:
-    def __init__(self, balancer: Balancer) -> None:
+    def __init__(self, balancer: Balancer, *, is_ipv4_only: bool) -> None:
         self.balancer = balancer
+        self.is_ipv4_only = is_ipv4_only
         self.scope = trio.CancelScope()
 
 
@@ -167,9 +168,9 @@ class Mesh:
         """Wait until `taken` changes."""
         await self._taken_changed.wait()
 
-    def has_opened(self, port: int) -> bool:
-        """Whether a TCP port is published at all addresses of this node, and open."""
-        published = PublishedPort(port, "tcp")
+    def has_opened(self, port: int, ipv6: bool = False) -> bool:
+        """Whether a TCP port is published at all addresses of this node, and open for IPv4, or else for IPv6."""
+        published = PublishedPort(port, "tcp", ALL_IPV6 if ipv6 and self.has_ipv6 else "")
         return published in self.open_ports or self._groups.sockets.is_open(published)
 
     def own_numbers(self) -> dict[str, set[int]]:
@@ -290,8 +291,13 @@ class Mesh:
         if route is None or not self._needs_proxy(frontend, route):
             self._close([frontend] if listener is not None else [])
             return
+        is_ipv4_only = route.exposure.is_ipv4_only
+        # Its sockets at floating addresses differ then.
+        if listener is not None and listener.is_ipv4_only != is_ipv4_only and not self._is_everywhere:
+            self._close([frontend])
+            listener = None
         if listener is None:
-            listener = self._listeners[frontend] = _Listener(self._make_balancer())
+            listener = self._listeners[frontend] = _Listener(self._make_balancer(), is_ipv4_only=is_ipv4_only)
             nursery.start_soon(self._keep_open, frontend, listener, nursery)
         listener.balancer.set_route(route)
 
@@ -365,7 +371,7 @@ class Mesh:
             await udp.serve(trio.socket.from_stdlib_socket(open_socket(address, port_number(frontend), "udp")))
 
         with trio.socket.from_stdlib_socket(opened) as own, self._opened(frontend, own.getsockname()[1]):
-            await _run_all([partial(udp.serve, own), *self._list_floating_tasks(frontend, serve_at)])
+            await _run_all([partial(udp.serve, own), *self._list_floating_tasks(frontend, listener, serve_at)])
 
     async def _serve_tcp(self, frontend: SinglePort, listener: _Listener, nursery: trio.Nursery) -> None:
         with ExitStack() as opened:
@@ -383,16 +389,22 @@ class Mesh:
                 await tcp.serve(floating, nursery)
 
             with self._opened(frontend, listeners[0].socket.getsockname()[1]):
-                more = self._list_floating_tasks(frontend, serve_at)
+                more = self._list_floating_tasks(frontend, listener, serve_at)
                 await _run_all([*(partial(tcp.serve, each, nursery) for each in listeners), *more])
 
     def _list_floating_tasks(
-        self, frontend: SinglePort, serve_at: Callable[[str], Awaitable[None]]
+        self, frontend: SinglePort, listener: _Listener, serve_at: Callable[[str], Awaitable[None]]
     ) -> list[Callable[[], Awaitable[None]]]:
         """The task that opens a port of all addresses at the floating ones, if the daemon listens at a single one."""
         if self._is_everywhere or port_address(frontend):
             return []
-        return [partial(self._floating.serve_uncovered, (self._config.bind_address,), serve_at)]
+
+        async def serve_if_published(address: str) -> None:
+            if listener.is_ipv4_only and ":" in address:
+                await trio.sleep_forever()
+            await serve_at(address)
+
+        return [partial(self._floating.serve_uncovered, (self._config.bind_address,), serve_if_published)]
 
     def _open_at_gateway(self, frontend: Frontend) -> socket.socket:
         """A socket at any port of the gateway address, if possible at one that no group publishes. Raises OSError."""

@@ -4,20 +4,30 @@ from __future__ import annotations
 
 import errno
 import socket
+from ipaddress import ip_address
 from itertools import product
 
+import httpx2
 import pytest
 from msgspec.structs import replace
+from trio.testing import wait_all_tasks_blocked
 
 from consensus import commands as c
+from consensus.log.features import PUBLISH_MODES
+from consensus.model.address import FloatingAddress
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.deployment import Change
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort, Strategy
+from runtime import user_urls
+from runtime.addresses.listeners import list_uncovered
 from runtime.network.frontends import ServiceAddress, first_port
 from runtime.network.group_sockets import open_socket
+from runtime.network.host_ports import ports_listened_on
 from runtime.network.nft.balance import kernel_can_balance
 from runtime.network.route_table import RouteTable
 from tests.consensus.making import running, spec
+from tests.hivemind.orchestrator.test_node_ports import cluster
 from tests.runtime.network.nft.overlay_state import overlay_cluster
 from tests.runtime.network.nft.test_compiler import OVERLAY
 from tests.runtime.network.test_mesh import Net, two_nodes
@@ -105,3 +115,53 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
     await net.cluster.do(c.DeleteApp("web"))
     await until(lambda: not mesh.own_numbers()["tcp"])
     assert _is_refused("::1", first)
+
+
+@pytest.mark.parametrize("protocol", ["tcp", "udp"])
+async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nursery, monkeypatch, protocol: str) -> None:
+    """The daemon listens at one address. The sockets bind freely, so no address is put on an interface."""
+    four, six = "198.51.100.50", "2001:db8::50"
+    monkeypatch.setattr("runtime.addresses.listeners.list_uncovered", _as_if_on_a_lan)
+    net = Net(nursery)
+    net.addresses = {"n1": "127.0.0.1"}
+    await net.start()
+    of_level = replace(cluster(1).state.cluster, feature_level=PUBLISH_MODES)
+    net.fsm.state = replace(net.fsm.state, cluster=of_level)
+    for address in (four, six):
+        await net.cluster.do(c.CreateAddress(FloatingAddress(address=address)))
+    number = free_port("127.0.0.1")
+
+    def list_open() -> set[str]:
+        return {each for each in (four, six) if ports_listened_on(each, protocol, lambda port: port == number)}
+
+    await _deploy(net, [Port(80, number, protocol=protocol)])
+    await until(lambda: list_open() == {four, six})
+    for address, expected in (("0.0.0.0", {four}), (None, {four, six})):
+        changed = AppSpec(name="web", image="i", ports=[Port(80, number, protocol=protocol, host_address=address)])
+        await net.cluster.do(c.CreateDeployment("web", Change(spec=changed), execute=True))
+        assert net.fsm.state.apps["web"].spec.ports == changed.ports
+        await until(lambda expected=expected: list_open() == expected)
+        await wait_all_tasks_blocked()
+        assert list_open() == expected
+
+
+async def test_urls_of_users_do_not_lead_to_a_program_that_has_a_published_port_for_ipv6(nursery, monkeypatch) -> None:
+    four, six = "198.51.100.7", "2001:db8::7"
+    monkeypatch.setattr(user_urls, "own_addresses", lambda: {ip_address(four), ip_address(six)})
+    net = Net(nursery)
+    net.addresses = {"n1": "::"}
+    await net.start()
+    mesh, number = net.meshes["n1"], free_port("0.0.0.0")
+    urls, second = user_urls.UserUrls(leads_to_apps=mesh.has_opened), PublishedPort(number, "tcp", "::")
+    with open_socket("::1", number, "tcp"):
+        await _deploy(net, [Port(80, number)])
+        await until(lambda: mesh.has_opened(number) and second in mesh.taken)
+        assert await urls.addresses(four, number) == [ip_address(four)]
+        with pytest.raises(httpx2.ConnectError, match="the node itself"):
+            await urls.addresses(six, number)
+    await until(lambda: second in mesh.open_ports)
+    assert await urls.addresses(six, number) == [ip_address(six)]
+
+
+def _as_if_on_a_lan(state, listening):
+    return list_uncovered(state, ["198.51.100.7" if each == "127.0.0.1" else each for each in listening])

@@ -80,7 +80,7 @@ class Cluster:
             proposer=self.world.proposer,
             mounts=list,
             unseal=bytes,
-            urls=UserUrls(map(ip_network, allowed), lambda port: True),
+            urls=UserUrls(map(ip_network, allowed), lambda port, ipv6: True),
         )
         return await provider.engine_volume("shop/films")
 
@@ -229,7 +229,7 @@ async def test_schedules_of_earlier_versions_keep_working(dns, stores):
 
 async def test_a_store_that_runs_in_the_cluster_is_reached_at_its_published_port(cluster, dns):
     dns["s3.test"] = [NODE]
-    urls, state = UserUrls(leads_to_apps=lambda port: port == 9000), cluster.world.fsm.state
+    urls, state = UserUrls(leads_to_apps=lambda port, ipv6: port == 9000), cluster.world.fsm.state
     assert list(map(str, await urls.addresses("s3.test", 9000, cluster=state))) == [NODE]
     with pytest.raises(httpx2.ConnectError):
         await urls.addresses("s3.test", 4483, cluster=state)
