@@ -51,7 +51,7 @@ def why_no_databases() -> str | None:
 def open_site(folder: Path, *, options: Sequence[str] = (), disk_bytes: int | None = None) -> Iterator[Site]:
     """Start a lab with a cluster. With `disk_bytes`, each data directory is a file system of that size in memory."""
     with ExitStack() as stack:
-        stack.callback(_remove_pools, folder)
+        stack.callback(remove_pools, folder)
         lab = stack.enter_context(Lab(3))
         for archive in (postgres_archive(), sqlite_archive()):
             for host in lab.hosts:
@@ -66,10 +66,17 @@ def open_site(folder: Path, *, options: Sequence[str] = (), disk_bytes: int | No
         yield Site(cluster, stack)
 
 
-def _remove_pools(folder: Path) -> None:
+def remove_pools(folder: Path) -> None:
     """pytest keeps the folders of its last runs, and pools have gigabytes."""
     for file in folder.glob("*/*/pool.img"):
         file.unlink()
+
+
+def enter_netns(name: str) -> None:
+    """Move the calling thread, and no other, into a named network namespace."""
+    with open(f"/run/netns/{name}") as namespace:
+        if _libc.setns(namespace.fileno(), _CLONE_NEWNET):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 class Site:
@@ -268,10 +275,7 @@ class Load:
         if self._beside is None:
             raise ConnectionRefusedError("the client has no host yet")
         number, address = self._beside
-        with open(f"/run/netns/{self._site.cluster.lab.switch.netns(number)}") as namespace:
-            # This moves only the calling thread.
-            if _libc.setns(namespace.fileno(), _CLONE_NEWNET):
-                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        enter_netns(self._site.cluster.lab.switch.netns(number))
         return _Counted(self.database.connect(address, self.database.container_port), self._count_beside)
 
     def _count_beside(self) -> None:

@@ -110,7 +110,7 @@ def deployed(cluster: LabCluster, folder: Path) -> Iterator[list[Row]]:
     cluster.post(1, "/security/network-policies", policy)
     cluster.post(1, "/security/network-policies", EGRESS_POLICY)
     containers = containers_by_app(cluster)
-    with _echoing([network_of(cluster, containers[f"{kind}/web"]) for kind in KINDS]):
+    with echoing([network_of(cluster, containers[f"{kind}/web"]) for kind in KINDS]):
         yield [row for kind in KINDS for row in _Server(cluster, containers, kind).rows()]
 
 
@@ -232,15 +232,15 @@ class _Server:
         for path, address in addresses.items():
             if address:
                 yield f"TCP at {path}", partial(_gets_page, pid, address, _HTTP)
-                yield f"UDP at {path}", partial(_gets_echo, pid, address, _ECHO, 100)
-        yield "fragments at address", partial(_gets_echo, pid, self._container["ip_address"], _ECHO, 3000)
+                yield f"UDP at {path}", partial(gets_echo, pid, address, _ECHO, 100)
+        yield "fragments at address", partial(gets_echo, pid, self._container["ip_address"], _ECHO, 3000)
 
     def _at_node(self, pid: int | None, address: str) -> Iterator[tuple[str, Callable[[float], bool]]]:
         published = _PUBLISHED[self._kind]
         yield "domain", partial(_gets_page, pid, address, 80, host=f"{self._kind}.example.com")
         for prefix, port in (("", published), ("proxied ", published + 1)):
             yield f"{prefix}published TCP port", partial(_gets_page, pid, address, port)
-            yield f"{prefix}published UDP port", partial(_gets_echo, pid, address, port, 100)
+            yield f"{prefix}published UDP port", partial(gets_echo, pid, address, port, 100)
         yield "other published TCP port", partial(_gets_page, pid, address, published + 2)
 
     def _names(self, pid: int, at: str, *, tcp: bool = False) -> Callable[[float], bool]:
@@ -298,7 +298,7 @@ def _gets_page(pid: int | None, address: str, port: int, timeout_s: float, host:
         return _is_page(b"".join(iter(lambda: client.recv(65536), b"")))
 
 
-def _gets_echo(pid: int | None, address: str, port: int, size_bytes: int, timeout_s: float) -> bool:
+def gets_echo(pid: int | None, address: str, port: int, size_bytes: int, timeout_s: float) -> bool:
     with open_socket(pid, address, socket.SOCK_DGRAM, timeout_s) as client:
         client.connect((address, port))
         client.send(bytes(size_bytes))
@@ -306,7 +306,7 @@ def _gets_echo(pid: int | None, address: str, port: int, size_bytes: int, timeou
 
 
 @contextmanager
-def _echoing(pids: list[int]) -> Iterator[None]:
+def echoing(pids: list[int]) -> Iterator[None]:
     """Returns the datagrams to `_ECHO` in the networks of these processes. Busybox has no server for UDP."""
     servers = [open_socket(pid, "::", socket.SOCK_DGRAM, None) for pid in pids]
     for server in servers:
