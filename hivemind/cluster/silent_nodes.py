@@ -17,6 +17,10 @@ from hivemind.cluster import gossip_meta
 from hivemind.cluster.gossip_meta import Intent
 from membership import Member, MemberState
 
+SETTLE_S = 5.0
+"""How long a silent node that returns with a new daemon stays silent. Its containers may have ended with the machine,
+and the state has them as running until the node reports them."""
+
 
 class SilentNodes:
     """Finds the nodes that hold tasks and that gossip does not hold alive, in a cluster with floating addresses.
@@ -39,11 +43,24 @@ class SilentNodes:
         self._members = members
         self._changed = changed
         self._restart_grace_s = restart_grace_s
+        self._silent_boots: dict[str, str] = {}
+        """The run of the daemon that has fallen silent, by node id."""
 
     def find(self) -> frozenset[str]:
         """Return the ids of the nodes that are silent now."""
-        now_s = trio.current_time()
-        return frozenset(node_id for node_id, from_s in self._list_times().items() if from_s <= now_s)
+        now_s, members = trio.current_time(), self._members()
+        away = {
+            node_id: _read_boot(members[node_id]) for node_id, from_s in self._list_times().items() if from_s <= now_s
+        }
+        settling = {
+            node_id: boot_id
+            for node_id, boot_id in self._silent_boots.items()
+            if (member := members.get(node_id)) is not None
+            and _read_boot(member) != boot_id
+            and now_s < member.state_since_s + SETTLE_S
+        }
+        self._silent_boots = settling | away
+        return frozenset(self._silent_boots)
 
     async def wait_any(self) -> None:
         """Return when a node is silent."""
@@ -62,3 +79,8 @@ class SilentNodes:
             restarts = node.status is NodeStatus.RESTARTING or (meta is not None and meta.intent is Intent.RESTARTING)
             times[node_id] = member.state_since_s + (self._restart_grace_s if restarts else 0.0)
         return times
+
+
+def _read_boot(member: Member) -> str:
+    meta = gossip_meta.unpack(member.meta)
+    return "" if meta is None else meta.boot_id

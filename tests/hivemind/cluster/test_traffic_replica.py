@@ -12,7 +12,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.gossip_meta import GossipMeta, Intent, pack
-from hivemind.cluster.silent_nodes import SilentNodes
+from hivemind.cluster.silent_nodes import SETTLE_S, SilentNodes
 from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
 from membership import Member, MemberState
 from tests.consensus.making import Feed, facts, spec
@@ -62,8 +62,8 @@ class Gossip:
     async def changed(self) -> None:
         await self._changed.wait()
 
-    async def tell(self, state: MemberState, intent: Intent = Intent.NONE) -> None:
-        meta, now_s = pack(GossipMeta(boot_id="1", intent=intent)), trio.current_time()
+    async def tell(self, state: MemberState, intent: Intent = Intent.NONE, boot_id: str = "1") -> None:
+        meta, now_s = pack(GossipMeta(boot_id=boot_id, intent=intent)), trio.current_time()
         self.members["b"] = Member("b", "10.9.0.2", 7946, 1, state, meta, 1, now_s)
         self._changed.set()
         self._changed = trio.Event()
@@ -132,6 +132,16 @@ async def test_a_suspected_node_gets_no_traffic_until_it_is_heard_again(autojump
     await trio.sleep(2 * LOOK_S)
     assert endpoints(traffic.state) == {*WITHOUT_B, "10.0.1.3"}
     await gossip.tell(MemberState.ALIVE)
+    assert traffic.state is feed.state
+
+
+async def test_a_machine_that_has_started_again_gets_time_to_report(autojump_clock, nursery) -> None:
+    """Gossip hears of it before the cluster learns that its containers have ended."""
+    feed, gossip, traffic = await start_watching(nursery)
+    await gossip.tell(MemberState.DEAD)
+    await gossip.tell(MemberState.ALIVE, boot_id="2")
+    assert endpoints(traffic.state) == WITHOUT_B
+    await trio.sleep(SETTLE_S)
     assert traffic.state is feed.state
 
 

@@ -15,7 +15,7 @@ from runtime.network.group_sockets import open_socket
 from runtime.proxy.ports import check_shareable
 from tests.consensus.making import Feed, facts
 
-FOUR, SIX = "192.0.2.50", "2001:db8::50"
+FOUR, SIX = "198.51.100.50", "2001:db8::50"
 
 
 def with_addresses(*addresses: str) -> Feed:
@@ -30,7 +30,7 @@ def with_addresses(*addresses: str) -> Feed:
     [
         (["0.0.0.0", "::"], ()),
         (["0.0.0.0"], (SIX,)),
-        (["192.0.2.7"], (FOUR, SIX)),
+        (["198.51.100.7"], (FOUR, SIX)),
         (["2001:db8::7"], (FOUR, SIX)),
         (["127.0.0.2"], ()),
         (["::1"], ()),
@@ -52,7 +52,7 @@ async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock,
         finally:
             served.remove(address)
 
-    nursery.start_soon(AddressChanges(feed.fsm).serve_uncovered, ["192.0.2.7"], serve)
+    nursery.start_soon(AddressChanges(feed.fsm).serve_uncovered, ["198.51.100.7"], serve)
     await trio.sleep(1)
     feed.accepted(c.CreateAddress(FloatingAddress(address=SIX)))
     await trio.sleep(60)
