@@ -214,6 +214,8 @@ def _identity(state: State, user: User, claims: tokens.TokenClaims | None = None
         credentials_version=user.credentials_version,
         token_id=claims.token_id if claims else None,
         token_expires_at_s=claims.expires_at_s if claims else None,
+        login=claims.login if claims else "basic",
+        session_id=claims.token_id if claims else "",
     )
 
 

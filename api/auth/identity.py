@@ -24,6 +24,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         credentials_version: the user's, at the time of the authentication.
         token_id: set if the user authenticated with a JWT; `token_expires_at_s` likewise.
         keys: the API key of the request, its parent and so on; empty for a token or a password.
+        login: how the user proved who they are, and `session_id` in which session; see `AuditNote`.
     """
 
     user_id: str
@@ -34,6 +35,8 @@ class Identity(Struct, frozen=True, kw_only=True):
     token_id: str | None = None
     token_expires_at_s: float | None = None
     keys: tuple[ApiKey, ...] = ()
+    login: str = ""
+    session_id: str = ""
 
     @property
     def key_id(self) -> str | None:
@@ -68,6 +71,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         """`origin` with these credentials, for the audit log, and so that its command is refused after their end."""
         if state.feature_level < BOUND_CREDENTIALS:
             return origin
+        origin = replace(origin, login=self.login, session_id=self.session_id)
         if self.key_id is not None:
             return replace(origin, key_id=self.key_id)
         return replace(origin, credentials_version=self.credentials_version)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import structlog
 import trio
 
+from api.auth.identity import Identity
 from api.deps import Deps
 from consensus.commands import RecordAccess
 from consensus.log.errors import ConsensusError
@@ -43,11 +44,14 @@ class Journal:
         target: str,
         outcome: str,
         message: str = "",
-        key_id: str | None = None,
+        key_id: str = "",
+        login: str = "",
+        session_id: str = "",
     ) -> None:
-        """Add a note. `key_id`: the API key of the request, if it had one."""
+        """Add a note. The arguments are the fields of `AuditNote`."""
         state = self._deps.replica.state
-        key_id = key_id if key_id is not None and state.feature_level >= BOUND_CREDENTIALS else ""
+        if state.feature_level < BOUND_CREDENTIALS:
+            key_id = login = session_id = ""
         key = state.api_keys.get(key_id)
         note = AuditNote(
             time_s=self._deps.now_s(),
@@ -59,12 +63,30 @@ class Journal:
             message=message[:_MAX_TEXT],
             key_id=key_id,
             key_name="" if key is None else key.name,
+            login=login,
+            session_id=session_id,
         )
         if len(self._notes) >= MAX_WAITING:
             log.warning("audit_note_dropped", user_id=note.user_id, address=address, action=action, outcome=outcome)
             return
         self._notes.append(note)
         self._news.set()
+
+    def note_request(
+        self, identity: Identity, *, address: str, action: str, target: str, outcome: str, message: str
+    ) -> None:
+        """Add a note about an authenticated request, with its key or login."""
+        self.note(
+            user_id=identity.user_id,
+            address=address,
+            action=action,
+            target=target,
+            outcome=outcome,
+            message=message,
+            key_id=identity.key_id or "",
+            login=identity.login,
+            session_id=identity.session_id,
+        )
 
     def note_key_use(self, key_id: str) -> None:
         key, now_s = self._deps.replica.state.api_keys.get(key_id), self._deps.now_s()

@@ -20,6 +20,8 @@ from consensus.model.user import User
 from consensus.store.state import State
 
 _ALGORITHM = "EdDSA"
+PASSWORD = "password"
+"""The login of a token that names none: earlier releases had no other."""
 _REQUIRED = ["sub", "jti", "iat", "exp", "ver"]
 
 
@@ -29,6 +31,7 @@ class TokenClaims(Struct, frozen=True):
     expires_at_s: float
     credentials_version: int
     issued_at_s: float
+    login: str
 
 
 class _KeyPair(Struct, frozen=True):
@@ -42,8 +45,10 @@ def _pair(key: bytes) -> _KeyPair:
     return _KeyPair(private, hashlib.sha256(private.public_key().public_bytes_raw()).hexdigest()[:16])
 
 
-def issue(user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: float) -> tuple[str, float]:
-    """Creates a token for `user`. Returns it with its expiry (unix time)."""
+def issue(
+    user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: float, login: str = PASSWORD
+) -> tuple[str, float]:
+    """Create a token for `user`, and return it with its expiry (Unix time). `login` is as in `AuditNote`."""
     expires_at_s = int(now_s + lifetime_s)
     claims = {
         "sub": user.id,
@@ -52,6 +57,7 @@ def issue(user: User, *, key: bytes, token_id: str, now_s: float, lifetime_s: fl
         "iat": int(max(now_s, user.created_at_s)),
         "exp": expires_at_s,
         "ver": user.credentials_version,
+        "login": login,
     }
     pair = _pair(key)
     token = jwt.encode(claims, pair.private, algorithm=_ALGORITHM, headers={"kid": pair.id})
@@ -88,7 +94,12 @@ def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
     if not all(isinstance(claims[name], int) for name in ("iat", "exp", "ver")):
         raise AuthenticationFailed("the token is not valid")
     return TokenClaims(
-        str(claims["jti"]), str(claims["sub"]), float(claims["exp"]), claims["ver"], float(claims["iat"])
+        token_id=str(claims["jti"]),
+        user_id=str(claims["sub"]),
+        expires_at_s=float(claims["exp"]),
+        credentials_version=claims["ver"],
+        issued_at_s=float(claims["iat"]),
+        login=str(claims.get("login", PASSWORD)),
     )
 
 

@@ -381,9 +381,8 @@ class Call:
 
     def note(self, message: str = "") -> None:
         """Add an action that proposes no command to the audit log."""
-        self.services.journal.note(
-            user_id=self.identity.user_id,
-            key_id=self.identity.key_id,
+        self.services.journal.note_request(
+            self.identity,
             address=self.address,
             action=self.route.name,
             target=self.target,

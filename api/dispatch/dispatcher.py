@@ -303,9 +303,8 @@ def _audit_refusals(
         yield
     except (PermissionDenied, NotFound) as error:
         if isinstance(error, PermissionDenied) or route.need.access is not Access.VIEW:
-            services.journal.note(
-                user_id=names.identity.user_id,
-                key_id=names.identity.key_id,
+            services.journal.note_request(
+                names.identity,
                 address=address,
                 action=route.name,
                 target=target,

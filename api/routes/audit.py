@@ -20,6 +20,9 @@ class AuditItem(Struct, frozen=True, kw_only=True):
         id: the number of the entry; entries are numbered consecutively and never reuse a number.
         outcome: ``done``, or the code of the error.
         key_id: the API key of the request, and `key_name` its name; both are empty for a login or a password.
+        login: how the user logged in: ``password``, ``totp``, ``recovery-code`` or ``provider:NAME``; ``basic`` for a
+            password in the request itself, ``run:PIPELINE`` for a pipeline's run; empty for an API key.
+        session_id: the same for a login and all requests with its token; for a pipeline's run, its id.
     """
 
     id: int
@@ -33,6 +36,8 @@ class AuditItem(Struct, frozen=True, kw_only=True):
     index: int
     key_id: str
     key_name: str
+    login: str
+    session_id: str
 
 
 def audit_item(record: AuditRecord) -> AuditItem:
@@ -48,6 +53,8 @@ def audit_item(record: AuditRecord) -> AuditItem:
         index=record.index,
         key_id=record.key_id,
         key_name=record.key_name,
+        login=record.login,
+        session_id=record.session_id,
     )
 
 

@@ -29,7 +29,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
-from consensus.model.user import ApiKey, Role, trace_lineage
+from consensus.model.user import ApiKey, Role, User, trace_lineage
 from consensus.store.state import State
 
 _MOST_SERVERS = 10
@@ -134,25 +134,36 @@ async def login(call: Call) -> Response:
     """Log in with a username and a password."""
     body = await call.decode_body(LoginBody)
     user = await call.services.authenticator.check_password(body.username, body.password, call.address)
+    return Response(start_session(call, user, tokens.PASSWORD))
+
+
+def start_session(call: Call, user: User, login: str) -> LoginAnswer:
+    """Issue a token for an authenticated user, and note that in the audit log. `login` is as in `AuditNote`."""
+    session_id = secrets.token_hex(16)
     call.services.journal.note(
-        user_id=user.id, address=call.address, action=call.route.name, target=call.target, outcome="done"
+        user_id=user.id,
+        address=call.address,
+        action=call.route.name,
+        target=call.target,
+        outcome="done",
+        login=login,
+        session_id=session_id,
     )
     token, expires_at_s = tokens.issue(
         user,
         key=call.deps.token_key(),
-        token_id=secrets.token_hex(16),
+        token_id=session_id,
         now_s=call.now_s,
         lifetime_s=call.deps.settings.token_lifetime_s,
+        login=login,
     )
-    return Response(
-        LoginAnswer(
-            token=token,
-            user_id=user.id,
-            username=user.username,
-            role=user.role,
-            expires_at=format_utc(expires_at_s),
-            servers=_list_servers(call.state),
-        )
+    return LoginAnswer(
+        token=token,
+        user_id=user.id,
+        username=user.username,
+        role=user.role,
+        expires_at=format_utc(expires_at_s),
+        servers=_list_servers(call.state),
     )
 
 

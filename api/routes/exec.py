@@ -70,9 +70,8 @@ def _find(call: SocketCall) -> Task:
 
 def _note(call: SocketCall, task: Task, action: str, message: str) -> None:
     """Writes to the audit log."""
-    call.services.journal.note(
-        user_id=call.identity.user_id,
-        key_id=call.identity.key_id,
+    call.services.journal.note_request(
+        call.identity,
         address=call.address,
         action=f"WS /containers/{{container_id}}/{action}",
         target=f"/containers/{task.id}/{action}",

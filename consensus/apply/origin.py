@@ -137,4 +137,6 @@ def _note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:
         message="" if refusal is None else refusal.message,
         key_id=origin.key_id,
         key_name="" if key is None else key.name,
+        login=origin.login,
+        session_id=origin.session_id,
     )

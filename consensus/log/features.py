@@ -397,6 +397,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (ApiKey, "tenants"): 4,
     (AuditNote, "key_id"): 4,
     (AuditNote, "key_name"): 4,
+    **{(kind, name): 4 for kind in (AuditNote, Origin) for name in ("login", "session_id")},
     (JoinToken, "key_id"): 4,
     (Origin, "key_id"): 4,
     (Origin, "credentials_version"): 4,

@@ -14,6 +14,9 @@ class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         outcome: ``done`` or an error code, which `message` explains.
         key_id: the API key of the request, or ""; `key_name` is its name, which outlasts the key here.
+        login: how the user proved who they are, if not by a key: ``password``, ``totp`` or ``recovery-code`` (each with
+            the password), ``provider:NAME``, ``basic`` for a password in the request itself, or ``run:PIPELINE``.
+        session_id: the id of the login's token, or of the pipeline's run; "" if there is neither.
     """
 
     time_s: float
@@ -25,6 +28,8 @@ class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     key_id: str = ""
     key_name: str = ""
+    login: str = ""
+    session_id: str = ""
 
 
 class AuditRecord(AuditNote, frozen=True, kw_only=True, omit_defaults=True):

@@ -39,6 +39,7 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         key_id: the API key of the request, or "". The command is refused if the key was revoked meanwhile.
         credentials_version: the user's, if the request had a token or a password; else 0. The command is refused if the
             user has another one by now.
+        login: with `session_id`, for the audit log; see `AuditNote`.
     """
 
     user_id: str
@@ -51,6 +52,8 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     trace: str = ""
     key_id: str = ""
     credentials_version: int = 0
+    login: str = ""
+    session_id: str = ""
 
 
 class OnceRecord(Struct, frozen=True, kw_only=True):

@@ -28,7 +28,7 @@ def read(text: str, now_s: float = 1001.0) -> tokens.TokenClaims:
 
 
 def test_a_token_is_read_until_it_expires() -> None:
-    assert read(token()) == tokens.TokenClaims("t1", "u", 1060.0, 1, 1000.0)
+    assert read(token()) == tokens.TokenClaims("t1", "u", 1060.0, 1, 1000.0, "password")
     with pytest.raises(AuthenticationFailed, match="expired"):
         read(token(), now_s=1060.0)
 

@@ -11,6 +11,7 @@ _COLUMNS = {
     "TIME": "timestamp",
     "USER": "user_id",
     "KEY": "key_name",
+    "LOGIN": "login",
     "FROM": "address",
     "ACTION": "action",
     "TARGET": "target",

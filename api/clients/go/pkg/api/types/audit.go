@@ -20,4 +20,9 @@ type AuditRecord struct {
 	// KeyID: the API key of the request, and KeyName its name; both are empty for a login or a password.
 	KeyID   string `json:"key_id"`
 	KeyName string `json:"key_name"`
+	// Login: how the user logged in: password, totp, recovery-code or provider:NAME; basic for a password in the
+	// request itself, run:PIPELINE for a pipeline's run; empty for an API key.
+	Login string `json:"login"`
+	// SessionID: the same for a login and all requests with its token; for a pipeline's run, its id.
+	SessionID string `json:"session_id"`
 }
