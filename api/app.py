@@ -12,7 +12,8 @@ from quart import Response, g, websocket
 from quart_trio import QuartTrio
 from werkzeug.routing import Map, MapAdapter, Rule
 
-from api.auth.authenticator import Authenticator
+from api.auth import run_tokens
+from api.auth.authenticator import Authenticator, bearer
 from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
 from api.catalog import all_routes, all_sockets
@@ -27,9 +28,9 @@ from api.events.frames import Frames
 from api.http import cors
 from api.http.closing import Closing
 from api.http.connection import HttpConnection
-from api.http.errors import PermissionDenied, translate
+from api.http.errors import AuthenticationFailed, PermissionDenied, translate
 from api.http.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
-from api.http.proxies import find_client_address, travels_in_clear
+from api.http.proxies import came_from_run, find_client_address, travels_in_clear
 from api.http.request import Request
 from api.http.responses import JSON, Reply, encode_error, make_error_reply
 from api.resources.memo import Memo
@@ -159,12 +160,20 @@ class Api(QuartTrio):
         if permission is not None:
             return permission
         is_probe = self._probes.find("GET", request.path.removeprefix("/api")) is not None
-        self.dispatcher.admit(caller, cost=0 if is_probe else 1)
+        self.dispatcher.admit(caller, cost=0 if is_probe or came_from_run(request.scope) else 1)
         if request.path in (install.SCRIPT, install.PROGRAM):
             return await install.respond(self._installer, request, self._settings.trusted_proxies)
         if request.path == install.PROGRESS:
             return await install.record_progress(self._deps, request, self._settings.trusted_proxies)
         return await self.dispatcher.dispatch(request, caller, *self._match_route(request))
+
+    def is_run_token(self, authorization: str) -> bool:
+        """Return whether an Authorization header has a token that this daemon has given to a run."""
+        try:
+            run_tokens.verify(bearer(authorization) or "", self._deps.run_key)
+        except AuthenticationFailed:
+            return False
+        return True
 
     def _require_tls(self, scope: Mapping[str, Any]) -> None:
         """Raises PermissionDenied for plain HTTP from another machine, if the settings refuse it."""

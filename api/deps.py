@@ -358,6 +358,8 @@ class Deps(Struct, frozen=True, kw_only=True):
     deploy_watch_s: float = 0.0
     previous_token_key: Callable[[], bytes | None] = lambda: None
     fingerprint_key: Callable[[], bytes] = lambda: b""
+    run_key: bytes | None = None
+    """Verifies the tokens of this daemon's runs of pipelines."""
 
     def token_keys(self) -> tuple[bytes, ...]:
         """All keys that verify tokens, the signing key first."""

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from api.app import Api
 from api.http.hypercorn_fixes.connection import Connection, ConnectionLimits, Tls
-from api.http.proxies import unwrap_proxied
+from api.http.proxies import unwrap_from_run, unwrap_proxied
 
 log = structlog.get_logger()
 BACKLOG = 512
@@ -77,6 +77,20 @@ class _Server:
             await app(unwrapped, receive, send)
 
         self._proxied_app = wrap_app(answer_proxied, hypercorn_config.wsgi_max_body_size, "asgi")
+
+        async def answer_run(scope: Any, receive: Any, send: Any) -> None:
+            # Every program of the machine can connect, and this port asks for no client certificate.
+            authorization = dict(scope["headers"]).get(b"authorization", b"").decode("latin-1")
+            if scope["type"] == "http" and app.is_run_token(authorization):
+                unwrapped: Any = unwrap_from_run(scope)
+                await app(unwrapped, receive, send)
+            elif scope["type"] == "http":
+                await send({"type": "http.response.start", "status": 403, "headers": []})
+                await send({"type": "http.response.body"})
+            else:
+                await send({"type": "websocket.close"})
+
+        self._run_app = wrap_app(answer_run, hypercorn_config.wsgi_max_body_size, "asgi")
         self._config = config
         self._tls = tls
         self._limits = ConnectionLimits(
@@ -94,6 +108,9 @@ class _Server:
 
     async def handle_proxied(self, stream: trio.SocketStream) -> None:
         await self._serve(stream, self._proxied_app, None)
+
+    async def handle_run(self, stream: trio.SocketStream) -> None:
+        await self._serve(stream, self._run_app, None)
 
     async def _serve(self, stream: trio.SocketStream, app: AppWrapper, tls: Tls | None) -> None:
         if len(self.connections) >= self._config.max_connections:
@@ -122,6 +139,7 @@ async def serve(
     config: ServeConfig | None = None,
     tls: Tls | None = None,
     proxied: AsyncIterable[trio.SocketStream] | None = None,
+    from_runs: AsyncIterable[trio.SocketStream] | None = None,
     accept_more: Callable[[Accept], Awaitable[None]] | None = None,
     task_status: trio.TaskStatus[list[tuple[str, int]]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -131,6 +149,7 @@ async def serve(
     address cannot be bound.
 
     `proxied` yields connections from the node's own proxy, which is trusted to name the client of each request.
+    `from_runs` yields connections on which only the tokens of this node's runs of pipelines are answered.
     `accept_more` runs until the shutdown, for listeners that come and go.
     """
     config = config or ServeConfig()
@@ -152,7 +171,9 @@ async def serve(
                 for listener in listeners:
                     accepting.start_soon(_accept, server, listener, connections)
                 if proxied is not None:
-                    accepting.start_soon(_accept_proxied, server, proxied, connections)
+                    accepting.start_soon(_take_over, server.handle_proxied, proxied, connections)
+                if from_runs is not None:
+                    accepting.start_soon(_take_over, server.handle_run, from_runs, connections)
                 if accept_more is not None:
                     accepting.start_soon(accept_more, partial(_accept, server, connections=connections))
                 task_status.started([(str(host), int(port)) for host, port in addresses])
@@ -172,11 +193,13 @@ async def _accept(server: _Server, listener: trio.SocketListener, connections: t
     await trio.serve_listeners(server.handle, [listener], handler_nursery=connections)
 
 
-async def _accept_proxied(
-    server: _Server, proxied: AsyncIterable[trio.SocketStream], connections: trio.Nursery
+async def _take_over(
+    handle: Callable[[trio.SocketStream], Awaitable[None]],
+    streams: AsyncIterable[trio.SocketStream],
+    connections: trio.Nursery,
 ) -> None:
-    async for stream in proxied:
-        connections.start_soon(server.handle_proxied, stream)
+    async for stream in streams:
+        connections.start_soon(handle, stream)
 
 
 async def _end_by_force(server: _Server, grace_s: float, scope: trio.CancelScope) -> None:

@@ -10,11 +10,12 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from api.auth import api_keys, grants, tokens
+from api.auth import api_keys, grants, run_tokens, tokens
 from api.auth.access import Access, Need
 from api.auth.identity import Identity
 from api.auth.journal import Journal
 from api.auth.lockout import Lockout
+from api.auth.run_identity import identify_run
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
@@ -106,6 +107,8 @@ class Authenticator:
 
     def _identify_token(self, token: str) -> Identity:
         state, now_s = self._deps.replica.state, self._deps.now_s()
+        if token.startswith(run_tokens.PREFIX):
+            return identify_run(state, run_tokens.verify(token, self._deps.run_key), now_s)
         if token.startswith(api_keys.PREFIX):
             identity = _key_identity(token, state, now_s)
             self._journal.note_key_use(identity.key_id or "")

@@ -5,14 +5,31 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.access import Access, Need
+from api.auth.access import NAMESPACED, Access, Need
 from api.auth.grants import Grant
-from api.auth.reach import EVERYWHERE, Reach
+from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from api.http.errors import PermissionDenied
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.origin import Origin
 from consensus.model.user import ApiKey
 from consensus.store.state import State
+
+
+class RunScope(Struct, frozen=True, kw_only=True):
+    """The attempt of a pipeline's run that deploys a stack in the name of its owner."""
+
+    id: str
+    attempt: int
+    pipeline: str
+    namespace: str
+
+    def limit(self, need: Need) -> Reach:
+        """Return where a run may do what `need` describes, if its owner may. `api.admission.runs` has more limits."""
+        if need.access <= Access.SELF or need.resource == "network-policies":
+            return EVERYWHERE
+        if need.resource not in NAMESPACED or need.permission in ("volumes:delete", "containers:exec"):
+            return NOWHERE
+        return Reach(frozenset({self.namespace}))
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -25,6 +42,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         token_id: set if the user authenticated with a JWT; `token_expires_at_s` likewise.
         keys: the API key of the request, its parent and so on; empty for a token or a password.
         login: how the user proved who they are, and `session_id` in which session; see `AuditNote`.
+        run: set if the request comes from a run that deploys a stack of this user.
     """
 
     user_id: str
@@ -37,6 +55,12 @@ class Identity(Struct, frozen=True, kw_only=True):
     keys: tuple[ApiKey, ...] = ()
     login: str = ""
     session_id: str = ""
+    run: RunScope | None = None
+
+    @property
+    def without_run(self) -> Identity:
+        """The user alone, whose rights decide what containers and builds may do on nodes."""
+        return self if self.run is None else replace(self, run=None)
 
     @property
     def key_id(self) -> str | None:
@@ -63,6 +87,8 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     def is_revoked(self, state: State) -> bool:
         """Whether somebody has ended these credentials since the authentication. Their expiry does not count."""
+        if self.run is not None and not state.is_attempt_running(self.run.id, self.run.attempt):
+            return True
         return self.token_id in state.revoked_tokens or state.has_revoked(
             self.user_id, key_id=self.key_id or "", credentials_version=self.credentials_version
         )
@@ -72,6 +98,8 @@ class Identity(Struct, frozen=True, kw_only=True):
         if state.feature_level < BOUND_CREDENTIALS:
             return origin
         origin = replace(origin, login=self.login, session_id=self.session_id)
+        if self.run is not None:
+            origin = replace(origin, run_id=self.run.id, run_attempt=self.run.attempt)
         if self.key_id is not None:
             return replace(origin, key_id=self.key_id)
         return replace(origin, credentials_version=self.credentials_version)
@@ -82,7 +110,7 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     def reach(self, need: Need) -> Reach:
         """The namespaces in which the user may do what `need` describes."""
-        reach = EVERYWHERE
+        reach = EVERYWHERE if self.run is None else self.run.limit(need)
         for grant in self.grants:
             reach &= grant.reach(need)
         return reach
@@ -103,6 +131,8 @@ class Identity(Struct, frozen=True, kw_only=True):
             raise self._denied(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
 
     def _denied(self, need: Need, where: str = "") -> PermissionDenied:
+        if self.run is not None and not self.run.limit(need).holds(self.run.namespace):
+            return PermissionDenied(f"this needs permission {need.permission}, which a deploy from git never has")
         roles = f"{self.role} (of the API key)" if self.keys and self.role else ", ".join(self.grants[-1].roles)
         return PermissionDenied(
             f"this needs permission {' '.join((need.permission, where)).strip()}, which role {need.access.role} has;"

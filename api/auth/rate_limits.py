@@ -34,6 +34,8 @@ class RateLimits:
         """Count a request against the budget of its API key or, without one, against the budget of its user."""
         if self._per_user is None or self._per_key is None or self._per_key_owner is None:
             return None
+        if identity.run is not None:
+            return None  # Pushes must not use up the budget of the stack's owner.
         if identity.key_id is None:
             return self._per_user.spend(identity.user_id, now_s, cost=cost)
         shared = self._per_key_owner.spend(identity.user_id, now_s, cost=cost)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from api.admission import image_checks
 from api.admission.host_access.admission import admit
 from api.admission.host_access.programs import Author
+from api.admission.runs import admit_from_run
 from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity
 from api.auth.journal import Journal
@@ -284,6 +285,7 @@ class Call:
     async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
         """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
         admit(self.state, self.author, command)
+        admit_from_run(self.state, self.identity, command)
         return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 
     async def submit_batch(self, parts: Sequence[tuple[Call, AnyCommand]], *, target: str) -> AnyOutcome:

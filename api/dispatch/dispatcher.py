@@ -12,6 +12,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.admission.runs import authorise_request
 from api.auth.access import SEE_ENV, Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
@@ -104,6 +105,7 @@ class Dispatcher(Struct, frozen=True):
             self.require_fit()
             authorization = request.headers.get("authorization")
             identity = await self.services.authenticator.identify(authorization, address)
+            authorise_request(identity, route.name)
             if route.counted:
                 self.charge(caller, identity, cost=0 if route.probe or free else 1)
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))

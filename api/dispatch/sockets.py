@@ -10,6 +10,7 @@ from msgspec import Struct
 from quart import g, websocket
 from quart.wrappers import Websocket
 
+from api.admission.runs import authorise_request
 from api.auth.access import Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
@@ -101,6 +102,7 @@ def make_view(dispatcher: Dispatcher, route: SocketRoute) -> Callable[..., Await
             identity = await services.authenticator.identify_bearer(token)
         else:
             identity = await services.authenticator.identify(authorization, address)
+        authorise_request(identity, route.name)
         dispatcher.charge(caller, identity)
         # The audit log gets the path without the query, which may contain the token.
         target = websocket.path.removeprefix("/api")

@@ -24,6 +24,7 @@ _BY_DOMAIN = "hivemind.by_domain"
 _SECURE = frozenset({"https", "wss"})
 _QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"?')
 _SEPARATORS = str.maketrans("", "", ",;")
+_FROM_RUN = "hivemind.from_run"
 _PORT = re.compile(r"(?<=[\]0-9]):[0-9]{1,5}\Z")
 
 
@@ -44,6 +45,15 @@ def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
         ],
         _BY_DOMAIN: True,
     }
+
+
+def unwrap_from_run(scope: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the ASGI `scope` of a request that a run of this node has sent. It has no client's address."""
+    return {**scope, "client": None, _FROM_RUN: True}
+
+
+def came_from_run(scope: Mapping[str, Any]) -> bool:
+    return _FROM_RUN in scope
 
 
 def came_by_domain(scope: Mapping[str, Any]) -> bool:

@@ -120,7 +120,7 @@ async def build(call: Call) -> Stream:
         raise InvalidRequest("parameter 'image': expected the name of the image, got none")
     need = Need(Access.OPERATE, "apps:create")
     call.identity.authorise_in(need, request.namespace)
-    author = Author(call.identity, call.identity.reach(need))
+    author = Author(call.identity, call.identity.without_run.reach(need))
     authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
     call.note(f"build of {', '.join(request.images)}")

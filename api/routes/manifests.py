@@ -12,12 +12,14 @@ from api.auth.access import Access
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.deploying import DeployedObject, delete, deploy
+from api.formats.apply.wanted import Owner
 from api.formats.kubernetes.contents import list_existing_contents
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
+from api.views.stack import LABEL
 from consensus.model.namespace import DEFAULT, Name
 
 
@@ -52,12 +54,16 @@ async def apply_manifests(call: Call) -> Response:
     body = await call.decode_body(ManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
     contents, earlier = list_existing_contents(call.state, namespace), list_earlier_apps(call.state, namespace)
+    # A stack from git is all that its files describe, so nothing stays of earlier files.
+    owner = None if call.identity.run is None else Owner(LABEL, namespace)
+    earlier = earlier if owner is None else {}
     # In a thread, because large manifests take longer than the event loop may be held.
     wanted = await trio.to_thread.run_sync(translate_manifests, body.objects, namespace, contents, earlier)
     if not (wanted.refusals or wanted.apps or wanted.jobs or wanted.volumes or wanted.secrets or wanted.configs):
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
-    done = await deploy(call, namespace, wanted, dry_run=body.dry_run)
+    wanted = wanted if owner is None else wanted.set_owner(owner)
+    done = await deploy(call, namespace, wanted, owner=owner, prune=owner is not None, dry_run=body.dry_run)
     message = "Nothing was changed" if body.dry_run else "Manifests applied successfully"
     return Response(ManifestsAnswer(namespace=namespace, message=message, objects=done.objects, warnings=done.warnings))
 

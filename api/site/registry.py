@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 
 import trio
 
+from api.admission.runs import authorise_request
 from api.auth.access import Access, Need
 from api.auth.authenticator import basic
 from api.auth.identity import Identity
@@ -74,6 +75,7 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
         await dispatcher.services.catch_up.prepare_write()
     authorization = _convert_token_login(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
+    authorise_request(identity, "the registry")
     # A push sends several requests for each layer, so that only the last one, with the manifest, counts.
     cost = int(request.method == "PUT" and "/manifests/" in request.path)
     dispatcher.admit(caller, cost=cost)

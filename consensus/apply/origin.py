@@ -109,6 +109,8 @@ def _revoked(state: State, origin: Origin) -> Refusal | None:
     """A refusal if the credentials have ended since the request was authorised, which may be long ago."""
     if state.has_revoked(origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version):
         return Refusal(code=RefusalCode.DENIED, message="the credentials of this request were revoked meanwhile")
+    if origin.run_id and not state.is_attempt_running(origin.run_id, origin.run_attempt):
+        return Refusal(code=RefusalCode.DENIED, message="the run has ended, or was given to another node")
     return None
 
 

@@ -187,7 +187,7 @@ def resolve_alert(draft: Draft, pipeline: str) -> None:
 
 def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
-    if run is None or run.status.ended or run.step == DEPLOY:
+    if run is None or run.status.ended or run.is_handed_over:
         return conflict(f"run {command.run_id!r} needs no node")
     home, spec = map_homes(draft.state, "secrets"), draft.state.pipelines[run.pipeline].spec
     for secret in sorted({*spec.secrets.values()}):

@@ -401,6 +401,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (JoinToken, "key_id"): 4,
     (Origin, "key_id"): 4,
     (Origin, "credentials_version"): 4,
+    (Origin, "run_id"): 4,
+    (Origin, "run_attempt"): 4,
     (UpdateUser, "revoke_keys"): 4,
     (ImageScan, "unidentified"): UNIDENTIFIED_ARCHIVES,
     (Volume, "access"): 4,

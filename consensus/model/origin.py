@@ -40,6 +40,8 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         credentials_version: the user's, if the request had a token or a password; else 0. The command is refused if the
             user has another one by now.
         login: with `session_id`, for the audit log; see `AuditNote`.
+        run_id: the run of a pipeline that sent the request for the user, or "". The command is refused unless its
+            attempt `run_attempt` still goes on, so an older run never overwrites a newer one.
     """
 
     user_id: str
@@ -54,6 +56,8 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     credentials_version: int = 0
     login: str = ""
     session_id: str = ""
+    run_id: str = ""
+    run_attempt: int = 0
 
 
 class OnceRecord(Struct, frozen=True, kw_only=True):

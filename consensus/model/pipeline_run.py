@@ -106,6 +106,11 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The step that it has reached."""
         return self.steps[-1].name if self.steps else CLONE
 
+    @property
+    def is_handed_over(self) -> bool:
+        """Whether the deployment of its image has begun, which needs its node no more. A stack's deploy does."""
+        return self.deployed is not None and bool(self.deployed.image)
+
 
 class PipelineNotice(Struct, frozen=True, kw_only=True):
     """The beginning or the end of a run, until another server has heard of it.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.pipeline_run import DEPLOY, PipelineRun
+from consensus.model.pipeline_run import PipelineRun
 from consensus.store.state import State
 from consensus.store.tenancy import find_limited_tenant
 
@@ -14,7 +14,7 @@ class Turns:
         self._state = state
         self._taken: dict[str, str] = {}
         for run in state.pipeline_runs.values():
-            if run.node_id and not run.status.ended and run.step != DEPLOY:
+            if run.node_id and not run.status.ended and not run.is_handed_over:
                 self.take(run)
 
     def may_begin(self, run: PipelineRun) -> bool:

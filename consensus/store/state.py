@@ -276,6 +276,11 @@ class State(Struct, frozen=True, kw_only=True):
         user = self.users.get(user_id)
         return credentials_version != 0 and (user is None or user.credentials_version != credentials_version)
 
+    def is_attempt_running(self, run_id: str, attempt: int) -> bool:
+        """Return whether a run of a pipeline goes on, and has not been given to another node since that attempt."""
+        run = self.pipeline_runs.get(run_id)
+        return run is not None and not run.status.ended and run.attempt == attempt
+
     def find_user(self, username: str) -> User | None:
         return next((user for user in self.users.values() if user.username == username), None)
 

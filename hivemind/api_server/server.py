@@ -31,6 +31,7 @@ class ApiServer:
         certificates: None if the port speaks no TLS.
         door: the registry on loopback, which asks the API who its users are.
         proxied: the connections of this node's proxy, for the domain of the API.
+        from_runs: the connections of the processes that deploy stacks from git.
         floating: the floating addresses, at which the API answers, too.
     """
 
@@ -41,6 +42,7 @@ class ApiServer:
         certificates: ApiCertificates | None,
         door: Door,
         proxied: AsyncIterable[trio.SocketStream],
+        from_runs: AsyncIterable[trio.SocketStream],
         floating: AddressChanges,
     ) -> None:
         self._config = config
@@ -51,6 +53,7 @@ class ApiServer:
         self._certificates = certificates
         self._door = door
         self._proxied = proxied
+        self._from_runs = from_runs
         self._floating = floating
         self._tls = None if certificates is None else Tls(context=certificates.context, also_plain=config.answers_plain)
         self.shutdown = trio.Event()
@@ -75,6 +78,7 @@ class ApiServer:
                 config=ServeConfig(grace_s=GRACE_S),
                 tls=self._tls,
                 proxied=self._proxied,
+                from_runs=self._from_runs,
                 accept_more=self._accept_at_floating,
                 task_status=StartSignal(started),
             )

@@ -44,6 +44,7 @@ def make_api_deps(
     figures: metrics.Metrics,
     urls: UserUrls,
     installer: Installer,
+    run_key: bytes,
 ) -> api_deps.Deps:
     config, limits = core.config, core.config.rate_limit
     token_keys = TokenKeys(cluster.view.agreed_cluster, keys.member_keys)
@@ -75,6 +76,7 @@ def make_api_deps(
         token_key=token_keys.current,
         previous_token_key=token_keys.previous,
         fingerprint_key=token_keys.of_fingerprints,
+        run_key=run_key,
         seal=keys.member_keys.seal,
         join_token=join_token,
         render_metrics=figures.render,

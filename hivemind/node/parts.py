@@ -123,10 +123,17 @@ class Parts:
             figures=figures,
             installer=self.installation.installer,
             urls=urls,
+            run_key=self.pipelines.stacks.key,
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         self.api = ApiServer(
-            config, deps, tls, self.images.registry, self.proxy.api_connections, AddressChanges(core.fsm)
+            config,
+            deps,
+            tls,
+            self.images.registry,
+            self.proxy.api_connections,
+            self.pipelines.stacks.api_connections,
+            AddressChanges(core.fsm),
         )
         self.upgrader = Upgrader(
             core.fsm,

@@ -13,6 +13,7 @@ from consensus.store.names import find_or_make_key
 from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.secret_reader import SecretReader
+from hivemind.node.stack_deploys import StackDeploys
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.engine.docker.engine import DockerEngine
 from runtime.node.conditions import NodeConditions
@@ -38,11 +39,12 @@ class PipelineParts:
     ) -> None:
         fsm, run_logs = core.fsm, RunLogs(core.config.data_dir / "pipeline-logs")
         core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
+        self.stacks = StackDeploys(fsm, secrets.value)
         tools = _tools(core, images, run_logs, conditions, secrets, urls)
         notifier = Notifier(
             fsm, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
         )
-        self._runner = PipelineRunner(fsm, tools, notifier, caught_up)
+        self._runner = PipelineRunner(fsm, tools, notifier, caught_up, self.stacks)
         self._poller = PipelinePoller(fsm, tools, core.proposer, caught_up)
         core.nodes.serve(POLL_ONCE, self._poller.poll_once)
 

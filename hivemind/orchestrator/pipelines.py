@@ -15,7 +15,7 @@ from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
-from consensus.model.pipeline_run import DEPLOY, PipelineRun
+from consensus.model.pipeline_run import PipelineRun
 from consensus.model.quantity import duration_s
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_homes
@@ -48,7 +48,7 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
     turns = Turns(state)
     for run in _current(state):
         with contained(f"pipeline {run.pipeline}"):
-            if run.step == DEPLOY:
+            if run.is_handed_over:
                 end, at_s = _deployed(state, run, wall_s, watch_s)
                 due_s = min(due_s, at_s)
                 commands += [] if end is None else [end]

@@ -1,12 +1,23 @@
-"""The last step of a run: the deployment of its image."""
+"""The last step of a run: the deployment of its image, or the deploy of its stack."""
 
 from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol
 
 from consensus.commands import DeployPipelineRun
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, BuiltImage, PipelineRun
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed, Tools
+
+
+class StackDeployer(Protocol):
+    """Deploys stacks from checkouts: `hivemind.node.stack_deploys.StackDeploys`. Both methods raise StepFailed."""
+
+    def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None: ...
+
+    async def deploy(self, pipeline: Pipeline, run: PipelineRun, checkout: Path, progress: Progress) -> None: ...
 
 
 async def deploy(pipeline: Pipeline, run: PipelineRun, image: BuiltImage, tools: Tools, progress: Progress) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import tarfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -22,7 +23,7 @@ from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.pipelines import caches, workspace
 from runtime.pipelines.checkout import ExtraFailed, Extras
 from runtime.pipelines.commands import Commands
-from runtime.pipelines.deploying import deploy
+from runtime.pipelines.deploying import StackDeployer, deploy
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed, Tools, repository_of
@@ -33,11 +34,12 @@ _NOT_IN_TAG = re.compile(r"[^A-Za-z0-9_.-]+")
 class Execution:
     """An attempt to execute `run`. `folder` is empty, and deleted afterwards."""
 
-    def __init__(self, pipeline: Pipeline, run: PipelineRun, tools: Tools, folder: Path) -> None:
+    def __init__(self, pipeline: Pipeline, run: PipelineRun, tools: Tools, stacks: StackDeployer, folder: Path) -> None:
         self._pipeline = pipeline
         self._spec = pipeline.spec
         self._run = run
         self._tools = tools
+        self._stacks = stacks
         self._files = folder / "files.tar"
         self._folder = folder
         self._progress = Progress(run, tools)
@@ -45,6 +47,8 @@ class Execution:
 
     async def __call__(self) -> None:
         """Returns when the deployment has begun, or if there is none, when the last step has succeeded.
+
+        The last step of a stack ends when all its apps are healthy.
 
         Raises StepFailed.
         """
@@ -81,10 +85,12 @@ class Execution:
         try:
             if self._tools.workspaces is None:
                 raise StepFailed(f"node {self._tools.node_id} has no Docker engine of its own")
+            if self._spec.stack_config is not None:
+                self._stacks.check_owner(self._pipeline, self._run)
             commit = await self._clone()
             if self._spec.commands:
                 await self._commands(self._tools.workspaces, commit)
-            await self._image(commit)
+            await (self._image(commit) if self._spec.stack_config is None else self._deploy_stack())
         except (EngineError, OSError, tarfile.TarError, workspace.ContextInvalid, CheckoutFailed) as error:
             raise StepFailed(f"{self._progress.step}: {error}") from error
 
@@ -104,7 +110,8 @@ class Execution:
             way_out = f"`hivemind pipeline update {argument} --no-{error.extra}`"
             raise CheckoutFailed(f"{error}; to build without these files: {way_out}") from error
         await progress.line(f"{commit.hash} {commit.message}")
-        await trio.to_thread.run_sync(workspace.pack, source, self._files)
+        if spec.stack_config is None or spec.commands:
+            await trio.to_thread.run_sync(workspace.pack, source, self._files)
         await progress.begin(CLONE, commit=commit)
         return commit
 
@@ -130,6 +137,15 @@ class Execution:
     def _variables(self, commit: Commit) -> dict[str, str]:
         of_branch = "" if commit.tag else self._spec.branch
         return {"COMMIT": commit.hash, "BRANCH": of_branch, "TAG": commit.tag}
+
+    async def _deploy_stack(self) -> None:
+        """Deploy the files of the commit, or those that the steps have left."""
+        checkout = self._folder / "source"
+        if self._spec.commands:
+            checkout = await trio.to_thread.run_sync(workspace.unpack, self._files, self._folder / "result")
+        # It differs between clones of one commit, so each run would build the images again and replace their replicas.
+        await trio.to_thread.run_sync(lambda: shutil.rmtree(checkout / ".git", ignore_errors=True))
+        await self._stacks.deploy(self._pipeline, self._run, checkout, self._progress)
 
     async def _image(self, commit: Commit) -> None:
         """Build an image from the files, if they have a Dockerfile, and deploy it."""

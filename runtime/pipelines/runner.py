@@ -15,7 +15,7 @@ import trio
 
 from consensus.commands import AnyCommand, EndPipelineRun
 from consensus.log.errors import ConsensusError
-from consensus.model.pipeline_run import DEPLOY, PipelineRun
+from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -23,6 +23,7 @@ from runtime.backoff import Backoff
 from runtime.engine.errors import EngineError
 from runtime.pipelines import workspace
 from runtime.pipelines.caches import CacheKeeper
+from runtime.pipelines.deploying import StackDeployer
 from runtime.pipelines.execution import Execution
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.tools import StepFailed, Tools
@@ -54,10 +55,16 @@ class PipelineRunner:
     """`caught_up` returns once the replica has caught up with a leader."""
 
     def __init__(
-        self, fsm: StateMachine, tools: Tools, notifier: Notifier, caught_up: Callable[[], Awaitable[None]]
+        self,
+        fsm: StateMachine,
+        tools: Tools,
+        notifier: Notifier,
+        caught_up: Callable[[], Awaitable[None]],
+        stacks: StackDeployer,
     ) -> None:
         self._fsm = fsm
         self._tools = tools
+        self._stacks = stacks
         self._notifier = notifier
         self._caught_up = caught_up
         self._scopes: dict[Key, trio.CancelScope] = {}
@@ -120,7 +127,7 @@ class PipelineRunner:
         for key in self._scopes.keys() - wanted.keys():
             self._scopes[key].cancel()
         for key in wanted.keys() - self._scopes.keys():
-            if wanted[key].step != DEPLOY:
+            if not wanted[key].is_handed_over:
                 self._scopes[key] = scope = trio.CancelScope()
                 nursery.start_soon(self._execute, wanted[key], scope)
 
@@ -145,7 +152,7 @@ class PipelineRunner:
         try:
             await self._tools.logs.begin(run.id)
             await trio.to_thread.run_sync(lambda: (folder / "source").mkdir(mode=0o700, parents=True))
-            await Execution(pipeline, run, self._tools, folder)()
+            await Execution(pipeline, run, self._tools, self._stacks, folder)()
         except (StepFailed, OSError) as error:
             reason = str(error)[:_LONGEST_REASON]
         except Exception as error:
@@ -154,7 +161,7 @@ class PipelineRunner:
         if reason:
             log.info("pipeline_run_failed", pipeline=pipeline.name, run=run.id, reason=reason)
         now = self._fsm.state.pipeline_runs.get(run.id)
-        if not reason and now is not None and now.step == DEPLOY:
+        if not reason and now is not None and now.is_handed_over:
             return  # The leader ends it with the deployment.
         try:
             await self._tools.report(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))

@@ -7,6 +7,7 @@ could lead out of it.
 from __future__ import annotations
 
 import io
+import shutil
 import tarfile
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
@@ -53,6 +54,35 @@ def pack(folder: Path, archive: Path) -> None:
 
     with tarfile.open(archive, "w", format=tarfile.PAX_FORMAT) as tar:
         tar.add(folder, ROOT, filter=kept)
+
+
+def unpack(archive: Path, folder: Path) -> Path:
+    """Write the files in `archive` to the new directory `folder`, and return it. Raises OSError and TarError.
+
+    Links are made last, so nothing is written through one. Devices and pipes are left out.
+    """
+    folder.mkdir()
+    links: dict[Path, str] = {}
+    with tarfile.open(archive) as source:
+        for entry in source:
+            top, *parts = entry.name.split("/")
+            if top != ROOT or ".." in parts:
+                raise tarfile.TarError(f"expected a path in /{ROOT}, got {entry.name!r}")
+            path = folder.joinpath(*parts)
+            # Also for links: one that is the parent of another one then cannot be made.
+            path.parent.mkdir(parents=True, exist_ok=True)
+            if entry.issym():
+                links[path] = entry.linkname
+            elif entry.isdir():
+                path.mkdir(exist_ok=True)
+                path.chmod(entry.mode & 0o777 | 0o700)
+            elif (data := source.extractfile(entry)) is not None:
+                with path.open("wb") as file:
+                    shutil.copyfileobj(data, file)
+                path.chmod(entry.mode & 0o777 | 0o400)
+    for path, target in links.items():
+        path.symlink_to(target)
+    return folder
 
 
 def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext | None:

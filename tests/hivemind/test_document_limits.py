@@ -75,8 +75,8 @@ def archive(files: dict[str, str | bytes]) -> bytes:
 READERS: dict[str, Callable[[Path], object]] = {
     "compose file": lambda path: compose(path.read_text()),
     "app or pipeline file": spec_file.read_body,
-    "manifest": lambda path: list(apply._read_documents(str(path))),
-    "values": lambda path: helm_chart._load_values(str(path)),
+    "manifest": lambda path: list(apply.read_documents(str(path))),
+    "values": lambda path: helm_chart.load_values(str(path)),
     "chart": lambda path: read_archive(archive({"values.yaml": path.read_text()})),
 }
 

@@ -42,7 +42,7 @@ class Author(Struct, frozen=True):
 
     @property
     def may_change_nodes(self) -> bool:
-        return not self.identity.reach(CHANGE_NODES).nowhere
+        return not self.identity.without_run.reach(CHANGE_NODES).nowhere
 
 
 def listed(paths: Iterable[str]) -> str:

@@ -49,6 +49,7 @@ from api.http.errors import (
     Unavailable,
     translate,
 )
+from api.views.stack import LABEL
 from consensus.encoding.digest import digest_row
 from consensus.model.namespace import short
 from consensus.model.origin import Guard
@@ -413,6 +414,8 @@ class Change:
     def _translate(self, documents: Iterable[Document]) -> Wanted:
         existing = list_existing_contents(self._call.state, self.namespace)
         wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
+        if self._call.identity.run is not None:
+            wanted = wanted.add_labels({LABEL: self.namespace})
 
         def labelled(contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
             return {name: replace(each, labels={**each.labels, OWNER: self.name}) for name, each in contents.items()}

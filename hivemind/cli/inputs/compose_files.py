@@ -27,9 +27,17 @@ def find_default_files(environment: Mapping[str, str]) -> list[Path]:
     if given := variables.get("COMPOSE_FILE"):
         return [Path(part) for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR", os.pathsep))]
     for folder in (Path.cwd(), *Path.cwd().parents):
-        if main := next((folder / name for name in FILE_NAMES if (folder / name).exists()), None):
-            return [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
+        if found := find_files_in(folder):
+            return found
     raise click.UsageError(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
+
+
+def find_files_in(folder: Path) -> list[Path]:
+    """Return the compose file in `folder` with its override; nothing if it has none."""
+    from api.formats.compose.loader.loading import FILE_NAMES
+
+    main = next((folder / name for name in FILE_NAMES if (folder / name).exists()), None)
+    return [] if main is None else [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
 
 
 def resolve_stack(name: str) -> str:

@@ -13,7 +13,7 @@ import yaml
 
 from api.formats.compose.files import FileAccess
 from hivemind.cli.commands.stacks.older_nodes import put_stack
-from hivemind.cli.commands.stacks.stack import _read_project
+from hivemind.cli.commands.stacks.stack import read_project
 from hivemind.client.errors import ApiError
 from tests.support.cluster import Cluster
 from tests.support.released import RELEASES, ROOT, released_program
@@ -74,7 +74,7 @@ def write_project(folder, volumes, mode=0o644):
 
 async def deploy(node, file):
     """Return the number of requests."""
-    project, source = _read_project(None, [file], (), ())
+    project, source = read_project(None, [file], (), ())
     node.bodies.clear()
     await put_stack(node, "/stacks/shop", {"compose": project.document, "source": source}, quiet=False)
     return len(node.bodies)

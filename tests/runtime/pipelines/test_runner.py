@@ -62,7 +62,7 @@ async def test_what_is_left_on_an_engine_is_deleted_when_it_answers(autojump_clo
     )
     notifier: Any = SimpleNamespace(run=trio.sleep_forever)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(PipelineRunner(feed.fsm, tools, notifier, _nothing).run)
+        nursery.start_soon(PipelineRunner(feed.fsm, tools, notifier, _nothing, stacks=None).run)
         await engine.tidied.wait()
         assert engine.names == {own}, "the attempt goes on"
         engine.tidied = trio.Event()

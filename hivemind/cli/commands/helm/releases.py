@@ -145,6 +145,13 @@ def upgrade(
     _finish(session, send(session, "PUT", _make_path(name), body, namespace=session.namespace), options)
 
 
+def install_or_upgrade(session: Session, name: str, body: dict[str, Any]) -> dict[str, Any]:
+    """Begin to bring release `name` to the chart and the values in `body`, and return the answer."""
+    if _find_release(session, name) is None:
+        return send(session, "POST", "/helm/releases", {"name": name, "namespace": session.namespace, **body})
+    return send(session, "PUT", _make_path(name), {**body, "reset_values": True}, namespace=session.namespace)
+
+
 def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
     return {
         **make_source(chart, options),

@@ -87,7 +87,7 @@ def collect_values(options: dict[str, Any]) -> dict[str, Any]:
     """Collect the values of the files and flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
     for file in _split_files(options["files"]):
-        values = overlay_values(values, _load_values(file))
+        values = overlay_values(values, load_values(file))
     for end, kind, _ in _SETS:
         for text in options[f"sets_{kind}"]:
             try:
@@ -102,7 +102,7 @@ def _split_files(files: Sequence[str]) -> list[str]:
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
 
 
-def _load_values(file: str) -> dict[str, Any]:
+def load_values(file: str) -> dict[str, Any]:
     """Return the values in a file or at a URL, as Helm reads them."""
     import yaml
 

@@ -1,5 +1,6 @@
 """Commands for compose projects and Kubernetes manifests.
 
+from_checkout/  the process in which a node deploys a stack from git
 apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 builds.py    builds the images of a compose project's services before the stack is deployed
 clones.py    contexts of builds that are git repositories

@@ -15,7 +15,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.inputs.spec_file import URLS, download, read
 
-_ENDINGS = (".yaml", ".yml", ".json")
+MANIFEST_ENDINGS = (".yaml", ".yml", ".json")
 
 
 _FILES = click.option(
@@ -45,7 +45,7 @@ _FILES = click.option(
 @pass_session
 def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, timeout: float) -> None:
     """Create or update what Kubernetes manifests describe."""
-    objects = [document for file in files for document in _read_documents(file)]
+    objects = [document for file in files for document in read_documents(file)]
     body = {"objects": objects, "dry_run": dry_run}
     if session.namespace is not None:
         body["namespace"] = session.namespace
@@ -65,7 +65,7 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
 @pass_session
 def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     """Delete what Kubernetes manifests describe. Volumes stay, unless --volumes is given."""
-    body: dict[str, Any] = {"objects": [each for file in files for each in _read_documents(file)], "volumes": volumes}
+    body: dict[str, Any] = {"objects": [each for file in files for each in read_documents(file)], "volumes": volumes}
     if session.namespace is not None:
         body["namespace"] = session.namespace
     answer = session.ask(lambda client: client.post("/manifests/delete", body))
@@ -74,7 +74,7 @@ def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     show_changes(session, answer)
 
 
-def _read_documents(given: str) -> Iterator[Any]:
+def read_documents(given: str) -> Iterator[Any]:
     """Yield the YAML documents in a file or at a URL, or in the files of a directory by name.
 
     Raises click.UsageError.
@@ -82,8 +82,8 @@ def _read_documents(given: str) -> Iterator[Any]:
     file = Path(given)
     if file.is_dir():
         for each in sorted(file.iterdir()):
-            if each.suffix in _ENDINGS:
-                yield from _read_documents(str(each))
+            if each.suffix in MANIFEST_ENDINGS:
+                yield from read_documents(str(each))
         return
     if file.name.lower() in ("kustomization", "kustomization.yaml", "kustomization.yml"):
         raise click.UsageError(f"{file} is for kustomize: `kubectl kustomize {file.parent} | hivemind apply -f -`")

@@ -6,6 +6,7 @@ import os
 import shlex
 import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -230,7 +231,8 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
             homes[name] = await _fill(client, name, folder, node=_find_sibling_node(project, name, homes))
         except BaseException as error:
             if name not in present:
-                with trio.move_on_after(_CLEANUP_S, shield=True):
+                # Runs of pipelines may delete no volume. One without data is filled by the next deploy, too.
+                with trio.move_on_after(_CLEANUP_S, shield=True), suppress(ApiError):
                     await client.post("/volumes/delete", {"name": name, "force": True})
             if isinstance(error, OSError):
                 raise click.ClickException(f"{folder.path}: {error}") from error

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -115,14 +115,53 @@ def deploy(
 ) -> None:
     """Deploy a compose project, or update it. NAME is by default that of the project."""
     from hivemind.cli.commands.stacks import services as stack_services
-    from hivemind.cli.commands.stacks.builds import add_images, build_all, find_outdated, list_builds
 
-    project, source = _read_project(name, files, profiles, env_files, session)
+    project, source = read_project(name, files, profiles, env_files, session)
     project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
+    answer = deploy_project(
+        session,
+        project,
+        source,
+        whole=whole,
+        prune=prune,
+        build=build,
+        force_recreate=force_recreate,
+        overwrite=overwrite,
+        keep=keep,
+    )
     own = replace(session, namespace=project.name)
-    if build is not False and (builds := list_builds(whole, project.document["services"])):
+    if not detach:
+        for change in answer["objects"]:
+            wait_for(own, change, timeout)
+    show_changes(session, answer)
+
+
+stack.add_command(run)
+
+
+def deploy_project(
+    session: Session,
+    project: Project,
+    source: dict[str, Any],
+    *,
+    whole: Project | None = None,
+    prune: bool = True,
+    build: bool | None = None,
+    force_recreate: bool = False,
+    overwrite: Sequence[Path] = (),
+    keep: Sequence[Path] = (),
+) -> dict[str, Any]:
+    """Build the images, copy the folders and deploy the services. Returns the cluster's answer, without waiting.
+
+    `whole` also has the services that were not chosen, on whose images others may build. The other arguments are the
+    flags of ``stack deploy``.
+    """
+    from hivemind.cli.commands.stacks.builds import add_images, build_all, find_outdated, list_builds
+
+    own = replace(session, namespace=project.name)
+    if build is not False and (builds := list_builds(whole or project, project.document["services"])):
         pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
             # First see whether the stack can be deployed.
@@ -140,13 +179,7 @@ def deploy(
     outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
     if restarted := _add_folder_changes(answer, copied, outdated):
         own.ask(lambda client: _restart(client, restarted))
-    if not detach:
-        for change in answer["objects"]:
-            wait_for(own, change, timeout)
-    show_changes(session, answer)
-
-
-stack.add_command(run)
+    return answer
 
 
 async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
@@ -171,7 +204,7 @@ def config(
     quiet: bool,
 ) -> None:
     """Print the project as a deploy reads it: with variables, overrides and defaults filled in."""
-    document = _read_project(name, files, profiles, env_files)[0].document
+    document = read_project(name, files, profiles, env_files)[0].document
     if services or images:
         found = document["services"]
         for text in found if services else [each["image"] for each in found.values() if each.get("image")]:
@@ -197,7 +230,7 @@ def diff(
     """Show what a deploy would change in what runs, with the old and new values of fields."""
     from hivemind.cli.commands.stacks.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
 
-    project, _ = _read_project(name, files, profiles, env_files, session)
+    project, _ = read_project(name, files, profiles, env_files, session)
     builds = [] if build is False else list_builds(project)
     pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
     answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
@@ -301,16 +334,21 @@ def logs(session: Session, name: str, service: Sequence[str], **options: Any) ->
         print_logs(session, "stacks", name, **options)
 
 
-def _read_project(
+def read_project(
     name: str | None,
     files: Sequence[Path],
     profiles: Sequence[str],
     env_files: Sequence[Path],
     session: Session | None = None,
+    *,
+    environment: Mapping[str, str] = os.environ,
+    read_file: Callable[[Path], bytes] = read,
+    check: Callable[[Project, Path], Project] = lambda project, folder: project,
 ) -> tuple[Project, dict[str, Any]]:
     """Return the project with the contents of its local files, and its files as they are written.
 
-    With `session`, mounted paths stay in the volumes that the stack has. Raises click.UsageError.
+    With `session`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
+    before the files that it mounts are read, and returns the project. Raises click.UsageError.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
@@ -322,20 +360,21 @@ def _read_project(
     contents: dict[Path, bytes] = {}
 
     def remembered(path: Path) -> bytes:
-        contents[path] = read(path)
+        contents[path] = read_file(path)
         return contents[path]
 
     try:
-        chosen = list(files) or find_default_files(os.environ)
+        chosen = list(files) or find_default_files(environment)
         project = load(
             chosen,
             read=remembered,
-            environment=os.environ,
+            environment=environment,
             env_files=env_files or None,
             name=name,
             profiles=profiles,
         )
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
+        project = check(project, folder)
         if session is not None and any(list_local_mounts(project, folder)):
             if ".." in chosen[0].parts and _mounts_node_paths(session, project.name, folder):
                 # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.
@@ -343,7 +382,7 @@ def _read_project(
             volumes = _fetch_volumes(session, project.name)
         project = embed_local_files(project, folder, {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes})
         source = collect_sources(
-            project, chosen, contents, environment=os.environ, env_files=env_files, profiles=profiles
+            project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
         )
     except ComposeError as error:
         raise click.UsageError(str(error)) from None

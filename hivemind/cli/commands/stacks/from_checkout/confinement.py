@@ -1,0 +1,109 @@
+"""Keeps this process to the checkout, its scratch directory, Python's own files and the API.
+
+`paths` refuses what the files name. These are the nets under it, for a link deep in a mounted folder, and for code that
+opens a file without asking there: an audit hook (PEP 578), and where the kernel has it, Landlock (landlock(7)), which
+also binds code in C, and root.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import site
+import struct
+import sys
+import sysconfig
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from hivemind import own_packages
+from hivemind.cli.commands.stacks.from_checkout.paths import LEADS_OUT
+
+_OPENING = frozenset({"open", "os.listdir", "os.scandir"})
+_STARTING = frozenset({"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn", "os.fork"})
+_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+_LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/usr/local/lib", "/etc/ld.so.cache", "/nix/store")
+"""Where the dynamic linker looks when an extension module is imported."""
+
+_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+_PATH_BENEATH = 1
+_NO_NEW_PRIVILEGES = 38
+_EXECUTE, _READ_FILE, _READ_DIRECTORY = 1, 1 << 2, 1 << 3
+_ALL_ACCESS = (1 << 13) - 1
+"""The rights of Landlock's first version, from Linux 5.13."""
+
+
+def confine(checkout: Path, scratch: Path, api: tuple[str, int]) -> None:
+    """Confine this process for good. It must have no other thread yet. Raises OSError."""
+    sys.dont_write_bytecode = True
+    program = _list_program_folders()
+    libraries = [Path(each) for each in (*_LIBRARIES, f"{sys.base_prefix}/lib")]
+    restrict_by_kernel([checkout, *program, *libraries], scratch)
+    restrict_by_hook(checkout, program, scratch, api)
+
+
+def _list_program_folders() -> list[Path]:
+    top = Path(own_packages.__file__).parents[1]
+    own = [top / name for name in ("hivemind", *own_packages.NAMES)]
+    python = [sysconfig.get_path(name) for name in ("stdlib", "platstdlib")]
+    return [Path(os.path.realpath(each)) for each in (*own, *python, *site.getsitepackages())]
+
+
+def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path, api: tuple[str, int]) -> None:
+    """Have Python raise PermissionError for other files, for new processes, and for connections to other servers."""
+
+    def is_allowed(path: str, *, writes: bool) -> bool:
+        real = Path(os.path.realpath(path))
+        if real.is_relative_to(scratch):
+            return True
+        # A link of the repository may not even lead to the program.
+        places = [checkout] if Path(os.getcwd(), path).is_relative_to(checkout) else program
+        return not writes and any(map(real.is_relative_to, places))
+
+    def check(event: str, arguments: tuple[Any, ...]) -> None:
+        if event in _OPENING and not isinstance(arguments[0], int):
+            path = os.fsdecode(arguments[0] or ".")
+            if not is_allowed(path, writes=event == "open" and bool(arguments[2] & _WRITING)):
+                raise PermissionError(errno.EACCES, LEADS_OUT, path)
+        elif event in _STARTING:
+            raise PermissionError(errno.EACCES, "a deploy from git starts no programs")
+        elif event == "socket.connect" and tuple(arguments[1][:2]) != api:
+            raise PermissionError(errno.EACCES, "a deploy from git connects only to its cluster")
+
+    sys.addaudithook(check)
+
+
+def restrict_by_kernel(readable: Iterable[Path], scratch: Path) -> bool:
+    """Allow only to read `readable` and to change `scratch`. Returns False if the kernel has no Landlock.
+
+    Raises OSError.
+    """
+    if sys.platform != "linux":
+        return False
+    libc = ctypes.CDLL(None, use_errno=True)
+
+    def call(number: int, *arguments: int | bytes) -> int:
+        words = [ctypes.c_long(each) if isinstance(each, int) else each for each in (number, *arguments)]
+        result: int = libc.syscall(*words)
+        if result < 0:
+            raise OSError(ctypes.get_errno(), f"Landlock: {os.strerror(ctypes.get_errno())}")
+        return result
+
+    try:
+        ruleset = call(_CREATE_RULESET, struct.pack("=Q", _ALL_ACCESS), 8, 0)
+    except OSError as error:
+        # The filters of containers answer calls that they do not know with EPERM.
+        if error.errno in (errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM):
+            return False
+        raise
+    rules = {path: _READ_FILE | _READ_DIRECTORY * path.is_dir() for path in readable if path.exists()}
+    for path, access in {**rules, scratch: _ALL_ACCESS & ~_EXECUTE}.items():
+        descriptor = os.open(path, os.O_PATH)
+        call(_ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", access, descriptor), 0)
+        os.close(descriptor)
+    libc.prctl(_NO_NEW_PRIVILEGES, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    call(_RESTRICT_SELF, ruleset, 0)
+    os.close(ruleset)
+    return True

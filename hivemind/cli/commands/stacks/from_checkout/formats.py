@@ -1,0 +1,136 @@
+"""Finds the files of a stack in its folder, and deploys them by the code of the command for their format."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+from hivemind.cli.commands.stacks.apply import MANIFEST_ENDINGS, read_documents
+from hivemind.cli.commands.stacks.from_checkout.paths import Checkout
+from hivemind.cli.commands.stacks.from_checkout.rollouts import READY_S, wait_until_healthy
+from hivemind.cli.commands.stacks.stack import deploy_project, read_project, show_changes
+from hivemind.cli.connection.session import Session
+from hivemind.cli.inputs.compose_files import find_files_in
+from hivemind.cli.output.printing import warn
+from runtime.pipelines.stack_order import StackOrder
+
+_VARIABLE = re.compile(r"\$\{(\w+)\}")
+_SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
+
+
+def deploy_files(session: Session, order: StackOrder) -> None:
+    """Deploy the stack, and wait until it is healthy. Raises click.ClickException, ClientError and OSError."""
+    checkout, config = Checkout(Path(order.checkout)), order.config
+    folder = checkout.root / config.locate(".")
+    checkout.require("path", folder)
+    if not folder.is_dir():
+        raise click.UsageError(f"path: the repository has no directory {config.path!r}")
+    os.chdir(folder)
+    files = [checkout.root / config.locate(name) for name in config.files]
+    for i, file in enumerate(files):
+        checkout.require(f"files[{i}]", file)
+        if not file.exists():
+            raise click.UsageError(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
+    match detect_format(checkout, folder, files) if config.format == "auto" else config.format:
+        case "compose":
+            answer = _deploy_project(session, order, checkout, files or _find_compose_files(checkout, folder, order))
+        case "helm":
+            answer = _deploy_chart(session, order, folder, files)
+        case _:
+            answer = _deploy_manifests(session, order, files or [folder])
+    show_changes(session, answer)
+    wait_until_healthy(session, answer["objects"])
+
+
+def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> str:
+    """Return the format of `files`, or else of the folder. Raises click.UsageError and OSError."""
+    if not files and (find_files_in(folder) or "COMPOSE_FILE" in _read_env(checkout, folder, {})):
+        return "compose"
+    if (folder / "Chart.yaml").exists():
+        return "helm"
+    if files:
+        return "compose" if files[0].is_file() and _SERVICES.search(checkout.read(files[0])) else "kubernetes"
+    if any(path.suffix in MANIFEST_ENDINGS for path in folder.iterdir()):
+        return "kubernetes"
+    raise click.UsageError(f"{folder}: expected {FILE_NAMES[0]}, Chart.yaml or manifests in this folder")
+
+
+def _read_env(checkout: Checkout, folder: Path, variables: Mapping[str, str]) -> dict[str, str]:
+    try:
+        return {**read_project_variables(folder, None, checkout.read, variables), **variables}
+    except ComposeError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> list[Path]:
+    """Unlike a command, this never looks further up: the project there is a neighbour."""
+    variables = _read_env(checkout, folder, order.variables)
+    if given := variables.get("COMPOSE_FILE"):
+        return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
+    if not (found := find_files_in(folder)):
+        raise click.UsageError(f"{folder}: expected {FILE_NAMES[0]} in this folder")
+    return found
+
+
+def _deploy_project(session: Session, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> dict[str, Any]:
+    project, source = read_project(
+        order.stack,
+        [Path(os.path.normpath(file)) for file in files],
+        order.config.profiles,
+        (),
+        session,
+        # Without it, `${PWD}/data` would be the directory /data of a node.
+        environment={"PWD": os.getcwd(), **order.variables},
+        read_file=checkout.read,
+        check=checkout.check_project,
+    )
+    return deploy_project(session, project, source)
+
+
+def _deploy_manifests(session: Session, order: StackOrder, files: Sequence[Path]) -> dict[str, Any]:
+    objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
+    body = {"objects": objects, "namespace": order.stack}
+    answer: dict[str, Any] = session.ask(lambda client: client.post("/manifests", body))
+    for warning in answer["warnings"]:
+        warn(warning)
+    return answer
+
+
+def _deploy_chart(session: Session, order: StackOrder, folder: Path, files: Sequence[Path]) -> dict[str, Any]:
+    from api.formats.helm.charts.model import overlay_values
+    from hivemind.cli.commands.helm.progress import follow
+    from hivemind.cli.commands.helm.releases import install_or_upgrade
+    from hivemind.cli.commands.helm.sources import load_values, make_source
+
+    values: dict[str, Any] = {}
+    for file in files:
+        values = overlay_values(values, fill_in(load_values(str(file)), order.variables))
+    body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
+    answer = install_or_upgrade(session, order.stack, body)
+    for warning in answer["warnings"]:
+        warn(warning)
+    if not answer["status"].startswith("pending"):
+        return answer
+    release = follow(session, order.stack, exits=False)
+    if release is None or release["message"]:
+        raise click.ClickException("the release was deleted meanwhile" if release is None else release["message"])
+    return {**answer, "objects": release["apps"]}
+
+
+def fill_in(value: Any, variables: Mapping[str, str]) -> Any:
+    """Return a parsed document with ``${NAME}`` replaced in its texts. Other names stay, for scripts in containers."""
+    match value:
+        case str():
+            return _VARIABLE.sub(lambda found: variables.get(found[1], found[0]), value)
+        case dict():
+            return {key: fill_in(item, variables) for key, item in value.items()}
+        case list():
+            return [fill_in(item, variables) for item in value]
+    return value

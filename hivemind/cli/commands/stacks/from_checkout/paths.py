@@ -1,0 +1,69 @@
+"""Refuses the paths in a stack's files that lead out of the checkout. The node reads them with the daemon's rights."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+import click
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.compose.loader.built_images import is_remote
+from api.formats.compose.loader.loading import Project
+from api.formats.compose.loader.mount_layout import is_local
+
+HOME = Path("/nonexistent")
+"""What ``~`` stands for."""
+LEADS_OUT = "leads out of the repository"
+
+
+class Checkout(Struct, frozen=True):
+    """The files of a repository. `root` is absolute, and has no links."""
+
+    root: Path
+
+    def holds(self, path: Path | str) -> bool:
+        """Return whether `path` is in the checkout when all links are followed. It need not exist."""
+        return "\0" not in str(path) and Path(os.path.realpath(path)).is_relative_to(self.root)
+
+    def require(self, place: str, path: Path | str) -> None:
+        """Raise click.UsageError, which names the field `place`, if `path` is not in the checkout."""
+        if not self.holds(path):
+            raise click.UsageError(f"{place}: {LEADS_OUT}")
+
+    def read(self, path: Path) -> bytes:
+        """Return the contents of a file. Raises OSError."""
+        if not self.holds(path):
+            raise PermissionError(errno.EACCES, LEADS_OUT, str(path))
+        return path.read_bytes()
+
+    def check_project(self, project: Project, folder: Path) -> Project:
+        """Return `project`, with all mounted paths of the checkout as its own. Raises click.UsageError.
+
+        Those of an included project beside `folder` would otherwise count as paths of the nodes.
+        """
+        own = set(project.beside)
+        for kind in ("secrets", "configs"):
+            for name, item in project.document.get(kind, {}).items():
+                if "file" in item:
+                    self.require(f"{kind}.{name}.file", item["file"])
+        for name, service in project.document["services"].items():
+            if service.get("build"):
+                self._check_build(f"services.{name}.build", service["build"])
+            for i, mount in enumerate(service.get("volumes", ())):
+                place, source = f"services.{name}.volumes[{i}]", Path(mount.get("source") or "/")
+                if mount["type"] == "bind" and source.is_relative_to(HOME):
+                    raise click.UsageError(f"{place}: a deploy from git has no home directory: write the path out")
+                if is_local(project, folder, mount) or (mount["type"] == "bind" and source.is_relative_to(self.root)):
+                    self.require(place, source)
+                    own.add(source)
+        return replace(project, beside=frozenset(own))
+
+    def _check_build(self, place: str, build: dict[str, str]) -> None:
+        context = build.get("context", ".")
+        if is_remote(context):
+            raise click.UsageError(f"{place}.context: expected a directory: add the other repository as a submodule")
+        self.require(f"{place}.context", context)
+        self.require(f"{place}.dockerfile", Path(context, build.get("dockerfile") or "Dockerfile"))

@@ -1,0 +1,81 @@
+"""Runs the process that deploys a stack, and copies its output to the log of the run."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Sequence
+
+import msgspec
+import trio
+
+from runtime import oom_scores
+from runtime.pipelines.progress import Progress
+from runtime.pipelines.stack_order import REASON, StackOrder
+
+
+async def run_order(
+    command: Sequence[str],
+    order: StackOrder,
+    listener: trio.SocketListener,
+    to_api: trio.abc.SendChannel[trio.SocketStream],
+    progress: Progress,
+) -> tuple[int, str]:
+    """Run `command`, and pass the connections of `listener` on meanwhile.
+
+    Returns the exit code, and the reason of a failure. Raises OSError.
+    """
+    process = await trio.lowlevel.open_process(
+        oom_scores.unprotected(command),
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env={},
+        cwd=order.scratch,
+    )
+    assert process.stdin is not None
+    assert process.stdout is not None
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_accept, listener, to_api)
+            nursery.start_soon(_send_order, process.stdin, order)
+            reason = await _copy_output(process.stdout, progress)
+            code = await process.wait()
+            nursery.cancel_scope.cancel()
+    finally:
+        process.kill()
+        with trio.CancelScope(shield=True):
+            await process.wait()
+            await process.stdin.aclose()
+            await process.stdout.aclose()
+    return code, reason
+
+
+async def _accept(listener: trio.SocketListener, to_api: trio.abc.SendChannel[trio.SocketStream]) -> None:
+    while True:
+        stream = await listener.accept()
+        try:
+            await to_api.send(stream)
+        except BaseException:
+            await trio.aclose_forcefully(stream)
+            raise
+
+
+async def _send_order(stdin: trio.abc.SendStream, order: StackOrder) -> None:
+    async with stdin:
+        try:
+            await stdin.send_all(msgspec.msgpack.encode(order))
+        except trio.BrokenResourceError:
+            return  # The process has ended at its start, and its output says why.
+
+
+async def _copy_output(output: trio.abc.ReceiveStream, progress: Progress) -> str:
+    """Add the output to the log in whole lines, so that secrets are found. Returns the reason of a failure."""
+    rest, reason = b"", ""
+    async for piece in output:
+        *whole, rest = (rest + piece).split(b"\n")
+        lines = [line.decode(errors="replace") for line in whole]
+        reason = next((line.removeprefix(REASON) for line in reversed(lines) if line.startswith(REASON)), reason)
+        await progress.show([line for line in lines if not line.startswith(REASON)])
+    if rest:
+        await progress.line(rest.decode(errors="replace"))
+    return reason

@@ -1,0 +1,161 @@
+"""Runs that deploy stacks from a repository over HTTPS, with a real daemon, its child process and a real engine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.cluster import Cluster
+from tests.support.git_server import GitServer
+from tests.support.images import BUSYBOX_IMAGE
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.docker, pytest.mark.soak]
+
+_SLEEP = "trap 'exit 0' TERM; sleep 600 & wait"
+_DOCKERFILE = f"FROM {BUSYBOX_IMAGE}\nCOPY word /word\nCMD {_SLEEP}\n"
+_COMPOSE = """
+services:
+  web:
+    build: .
+    environment: {GREETING: "${GREETING}", PASSWORD: "${PASSWORD}"}
+    volumes: ["./data:/data", "../shared/motd:/motd:ro"]
+"""
+_DATABASE = f"""
+  db:
+    image: {BUSYBOX_IMAGE}
+    command: [sh, -c, "{_SLEEP}"]
+    volumes: ["rows:/rows"]
+volumes: {{rows: {{}}}}
+"""
+_DEPLOYMENT = f"""
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: NAME}}
+spec:
+  selector: {{matchLabels: {{app: NAME}}}}
+  template:
+    metadata: {{labels: {{app: NAME}}}}
+    spec:
+      containers:
+        - name: main
+          image: {BUSYBOX_IMAGE}
+          command: [sh, -c, "{_SLEEP}"]
+          env: [{{name: WORD, value: "VALUE"}}]
+"""
+
+
+class Site:
+    def __init__(self, client, git):
+        self.client, self.git = client, git
+
+    def ask(self, method, path, body=None):
+        answer = self.client.request(method, f"/api{path}", json=body)
+        assert answer.status_code < 300, f"{method} {path}: {answer.status_code} {answer.text}"
+        return answer.json()["data"]
+
+    def follow(self, name, more=(), **config):
+        spec = {"repository_url": self.git.url, "stack_config": {"path": name, **config}, **dict(more)}
+        self.ask("POST", "/cicd/pipelines", {"name": name, "namespace": name, **spec})
+
+    def push(self, name, files):
+        """Return the ended run, with its log."""
+        self.git.push("A change", files)
+        run_id = self.ask("POST", f"/cicd/pipelines/{name}/trigger")["run_id"]
+        place = f"/cicd/pipelines/{name}/runs/{run_id}"
+        wait_until(
+            lambda: self.ask("GET", place)["end_time"], 180.0, lambda: str(self.ask("GET", f"{place}/log")), poll_s=0.5
+        )
+        return {**self.ask("GET", place), "log": "\n".join(self.ask("GET", f"{place}/log")["lines"])}
+
+    def deploy(self, name, files):
+        run = self.push(name, files)
+        assert run["status"] == "success", f"{run['message']}\n{run['log']}"
+        return run
+
+    def get_app(self, stack, name):
+        return self.ask("GET", f"/apps/{name}?namespace={stack}")
+
+    def list_apps(self, stack):
+        return [app["name"] for app in self.ask("GET", f"/stacks/{stack}")["services"]]
+
+    def list_volumes(self, stack):
+        return {volume["name"] for volume in self.ask("GET", f"/volumes?namespace={stack}")["volumes"]}
+
+
+@pytest.fixture(scope="module")
+def site(docker_host, tmp_path_factory) -> Iterator[Site]:
+    folder, options = tmp_path_factory.mktemp("stacks"), ("--allowed-targets", "127.0.0.0/8")
+    with GitServer(folder) as git, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("GIT_SSL_CAINFO", str(git.certificate))
+        patch.setenv("GREETING", "of the daemon")
+        with (
+            Cluster(
+                nodes=1, data_dir=folder / "nodes", runtime="docker", docker_host=docker_host, options=options
+            ) as cluster,
+            cluster.client(1) as client,
+        ):
+            yield Site(client, git)
+
+
+def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
+    site.ask("POST", "/security/secrets/create", {"name": "word", "namespace": "shop", "value": "s3cret-word\n"})
+    site.follow("shop", secret_variables={"PASSWORD": "word"})
+    files = {"compose.yaml": _COMPOSE + _DATABASE, "Dockerfile": _DOCKERFILE, "word": "one", "data/seed": "1"}
+    neighbours = {"compose.yaml": f"services: {{other: {{image: {BUSYBOX_IMAGE}}}}}", "shared/motd": "hello"}
+    site.deploy("shop", {**{f"shop/{name}": text for name, text in files.items()}, **neighbours})
+    first = site.get_app("shop", "web")
+    assert site.list_apps("shop") == ["db", "web"]
+    assert (first["status"], first["env"]) == ("running", {"GREETING": "", "PASSWORD": "s3cret-word"})
+
+    def list_replicas():
+        return [each["id"] for each in site.get_app("shop", "web")["containers"] if each["status"] == "running"]
+
+    replicas = list_replicas()
+    assert "building" not in site.deploy("shop", {"README": "elsewhere"})["log"]
+    assert list_replicas() == replicas
+
+    site.deploy("shop", {"shop/compose.yaml": _COMPOSE, "shop/Dockerfile": f"{_DOCKERFILE}ENV NEW=1\n"})
+    good = site.get_app("shop", "web")["image_digest"]
+    assert good != first["image_digest"]
+    assert (site.list_apps("shop"), site.list_volumes("shop")) == (["web"], {"rows", "data"})
+
+    for broken, reason in (
+        ({"shop/compose.yaml": "services: ["}, "deploy: shop/compose.yaml: line "),
+        ({"shop/compose.yaml": 'services: {web: {image: x, ports: ["${PASSWORD}"]}}'}, "***"),
+        ({"shop/compose.yaml": _COMPOSE, "shop/Dockerfile": f"{_DOCKERFILE}COPY missing /\n"}, "missing"),
+        ({"shop/Dockerfile": f"{_DOCKERFILE}CMD exit 3\n"}, "deploy: the update of web was rolled back"),
+    ):
+        run = site.push("shop", broken)
+        assert run["status"] == "failed", run["log"]
+        assert reason in run["message"].partition("\n")[0]
+        assert "s3cret-word" not in run["message"] + run["log"]
+        assert (site.get_app("shop", "web")["image_digest"], len(list_replicas())) == (good, 1)
+
+
+def test_manifests_are_a_stack_and_get_what_steps_have_made(site):
+    step = {"name": "render", "image": BUSYBOX_IMAGE, "command": "sed s/NAME/made/ kube/template > kube/made.yaml"}
+    site.follow("kube", {"steps": [step]}, variables={"WORD": "one"})
+    template = _DEPLOYMENT.replace("VALUE", "${WORD} ${OTHER}")
+    site.deploy("kube", {"kube/template": template, "kube/old.yaml": template.replace("NAME", "old")})
+    assert site.list_apps("kube") == ["made", "old"]
+    assert site.get_app("kube", "made")["env"]["WORD"] == "one ${OTHER}"
+    site.deploy("kube", {"kube/old.yaml": ""})
+    assert site.list_apps("kube") == ["made"]
+
+
+def test_a_chart_is_installed_and_upgraded(site):
+    site.follow("chart", files=["../production.yaml"], variables={"WORD": "one"})
+    claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: rows}, spec: {}}"
+    files = {
+        "chart/Chart.yaml": "{apiVersion: v2, name: chart, version: 1.0.0}",
+        "chart/values.yaml": "word: default",
+        "chart/templates/app.yaml": _DEPLOYMENT.replace("NAME", "web").replace("VALUE", "{{ .Values.word }}"),
+        "chart/templates/claim.yaml": claim,
+        "production.yaml": "word: ${WORD}",
+    }
+    site.deploy("chart", files)
+    assert (site.list_apps("chart"), site.get_app("chart", "web")["env"]["WORD"]) == (["web"], "one")
+    site.deploy("chart", {"production.yaml": "", "chart/templates/claim.yaml": ""})
+    assert (site.get_app("chart", "web")["env"]["WORD"], site.list_volumes("chart")) == ("default", {"rows"})
