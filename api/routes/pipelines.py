@@ -43,12 +43,13 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
-from consensus.log.features import CONFINED_WORKLOADS
+from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.pipeline_stack import PipelineOwner
-from consensus.outcomes import AnyOutcome, Refusal, RunStarted
+from consensus.model.ssh import is_ssh
+from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 from runtime.pipelines.poller import POLL_ONCE, choose_poller
@@ -58,8 +59,8 @@ class PipelineBody(PipelineSpec, frozen=True, kw_only=True):
     """A new pipeline.
 
     Attributes:
-        repository_url: of a git repository, such as ``https://github.com/user/repo``.
-        repository_secret: the name of a secret with an access token, or with ``user:password``, for the repository.
+        repository_url: of a git repository, such as ``https://github.com/user/repo`` or ``git@host:user/repo``.
+        repository_secret: the name of a secret with an access token, ``user:password``, or a private SSH key.
         poll_interval: how often to look for a new commit or tag, such as ``5m``; by default never.
         trigger_config: what begins a run; by default all pushes to the branch.
         steps: commands in containers, in this order. `build_command` and `test_command` are the short form of two.
@@ -175,6 +176,8 @@ def _run(call: Call) -> PipelineRun:
 def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     """Raises InvalidRequest, PermissionDenied."""
     refuse_problems(body.problems())
+    if is_ssh(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
+        raise translate_refusal(refuse_level(call.state.feature_level, DEPLOY_KEYS))
     if body.secrets and call.identity.access < Access.VIEW:
         # Whoever names the server or the commands could read the secrets there.
         call.identity.authorise_in(get_read_need("secrets"), namespace)

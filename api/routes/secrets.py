@@ -29,6 +29,7 @@ from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import SealedValue, Secret
 from consensus.model.versions import Encoding
 from consensus.outcomes import Refusal, RefusalCode
+from runtime.pipelines.deploy_keys import generate_key_pair
 
 Host = Annotated[
     str, Meta(pattern=r"^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?(:[0-9]{1,5})?(/[a-z0-9._/-]+)?$", max_length=255)
@@ -75,6 +76,21 @@ class SecretChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     username: Username | None = None
 
 
+class DeployKeyBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The new secret for a deploy key."""
+
+    name: Reference
+    namespace: Name = DEFAULT
+
+
+class DeployKeyAnswer(Struct, frozen=True, kw_only=True):
+    """A new deploy key. `public_key` is for the settings of the repository."""
+
+    name: str
+    public_key: str
+    message: str
+
+
 class NewestVersionAnswer(Struct, frozen=True, kw_only=True):
     """The result of a change of a secret or a config file. `version`: its newest version."""
 
@@ -98,6 +114,22 @@ SECRET = Noun(
 async def create(call: Call) -> Response:
     """Create a secret. Its value is encrypted before it is stored."""
     body = await call.place_new_row(await call.decode_body(SecretBody))
+    await _store(call, body)
+    return Response(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
+
+
+async def create_deploy_key(call: Call) -> Response:
+    """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
+    body = await call.place_new_row(await call.decode_body(DeployKeyBody))
+    private, public = generate_key_pair()
+    await _store(
+        call, SecretBody(name=body.name, namespace=body.namespace, value=private.decode(), description="SSH deploy key")
+    )
+    message = "Add the public key to the deploy keys of the repository"
+    return Response(DeployKeyAnswer(name=body.name, public_key=public, message=message), status=201)
+
+
+async def _store(call: Call, body: SecretBody) -> None:
     value = await data_body.read("value", body.value, body.encoding)
     if body.type == "registry" and body.host is None:
         raise InvalidRequest("host: required for type registry, but missing")
@@ -120,7 +152,6 @@ async def create(call: Call) -> Response:
     )
     sealed = await _sealed(call, value, body.namespace, body.name, 1)
     await call.propose(CreateSecret(row=row, value=sealed))
-    return Response(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
 
 
 async def _sealed(call: Call, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
@@ -197,6 +228,16 @@ ROUTES = (
         handler=create,
         body=SecretBody,
         answer=Message,
+        status=201,
+    ),
+    Route(
+        method="POST",
+        path=_PATH + "/keygen",
+        access=Access.OPERATE,
+        permission="secrets:create",
+        handler=create_deploy_key,
+        body=DeployKeyBody,
+        answer=DeployKeyAnswer,
         status=201,
     ),
     make_detail_route(

@@ -15,6 +15,7 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import Duration
+from consensus.model.ssh import compute_fingerprint
 from consensus.store.state import State
 
 
@@ -47,6 +48,7 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
         webhook_secret: the name of the secret that signs these requests.
         status_config: how the git server shows the status of commits; null if it does not.
         repository_secret: the name of the secret with the login for the repository.
+        host_key_fingerprints: of the keys that the SSH server may have; empty before the first connection.
         poll_interval: how often the cluster looks for a new commit or tag; null for never.
         trigger_config: what begins a run.
         cache_config: directories that stay between runs.
@@ -62,6 +64,7 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
     webhook_secret: str | None
     status_config: CommitStatus | None
     repository_secret: str | None
+    host_key_fingerprints: list[str]
     poll_interval: Duration | None
     trigger_config: PipelineTriggers
     steps: list[PipelineStep]
@@ -105,6 +108,7 @@ def pipeline_detail(row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
         webhook_secret=spec.webhook_secret,
         status_config=spec.status_config,
         repository_secret=spec.repository_secret,
+        host_key_fingerprints=[compute_fingerprint(key) for key in row.host_keys],
         poll_interval=spec.poll_interval,
         trigger_config=spec.trigger_config,
         steps=spec.steps,

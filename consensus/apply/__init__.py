@@ -269,6 +269,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RollBackPipeline: pipeline.roll_back,
     commands.TriggerPipeline: pipeline.trigger,
     commands.SetPipelineHook: pipeline.set_hook,
+    commands.PinHostKey: pipeline.pin_host_key,
     commands.PushToPipeline: pipeline.push,
     commands.SchedulePipeline: pipeline.schedule,
     commands.RerunPipeline: pipeline_run.rerun,

@@ -10,6 +10,7 @@ from consensus.apply.pipeline_run import begin, end_as, resolve_alert, runs_of
 from consensus.commands import (
     CreatePipeline,
     DeletePipeline,
+    PinHostKey,
     PushToPipeline,
     RollBackPipeline,
     SchedulePipeline,
@@ -86,6 +87,18 @@ def set_hook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
     if pipeline is None:
         return not_found("pipeline", command.name)
     draft.put(replace(pipeline, hook=command.hook, deliveries=[], updated_at_s=draft.time_s))
+    return Done()
+
+
+def pin_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
+    """Of two nodes that met the server at the same time and saw different keys, the second one is refused."""
+    known = draft.state.pipelines.get(command.name)
+    if known is None:
+        return not_found("pipeline", command.name)
+    row = known if known.host_keys else replace(known, pinned_host_key=command.pinned)
+    if command.pinned.key not in row.host_keys:
+        return invalid(f"the host key of {command.pinned.server} is not the one that the pipeline expects now")
+    draft.put(row)
     return Done()
 
 

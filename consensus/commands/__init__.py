@@ -151,6 +151,7 @@ from consensus.commands.pipeline import (
     DeployPipelineRun,
     EndPipelineNotice,
     EndPipelineRun,
+    PinHostKey,
     PushToPipeline,
     RerunPipeline,
     RollBackPipeline,
@@ -403,6 +404,7 @@ AnyCommand = (
     | EndPipelineRun
     | EndPipelineNotice
     | SetPipelineHook
+    | PinHostKey
     | PushToPipeline
     | CreateCertificate
     | ReplaceCertificate

@@ -6,6 +6,7 @@ from consensus.commands.base import Command, CreateRow
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, RunState
 from consensus.model.pipeline_stack import PipelineOwner
+from consensus.model.ssh import PinnedHostKey
 
 
 class CreatePipeline(CreateRow[Pipeline], frozen=True):
@@ -52,6 +53,13 @@ class RollBackPipeline(Command, frozen=True):
 
     name: str
     commit: Commit
+
+
+class PinHostKey(Command, frozen=True):
+    """Stores the key that a pipeline's SSH server showed at the first connection."""
+
+    name: str
+    pinned: PinnedHostKey
 
 
 class SetPipelineHook(Command, frozen=True):

@@ -67,6 +67,7 @@ from consensus.commands.pipeline import (
     DeployPipelineRun,
     EndPipelineNotice,
     EndPipelineRun,
+    PinHostKey,
     PushToPipeline,
     RerunPipeline,
     RollBackPipeline,
@@ -187,6 +188,8 @@ BACKUP_ADVICE = 4
 """From this level on, the alert about a backup names the command that repeats it."""
 GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
+DEPLOY_KEYS = 4
+"""From this level on, pipelines read repositories over SSH."""
 PUBLISH_MODES = 4
 """From this level on, ports have a `mode`, and a change of only that or of `host_address` replaces no replica."""
 MEASURED_STATES = 4
@@ -267,6 +270,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     RecordUpdateSnapshot: 4,
     ReportCopies: 4,
     SealMountOptions: 4,
+    PinHostKey: DEPLOY_KEYS,
     StopApp: 4,
     RollBackPipeline: 4,
     StartApp: 4,
@@ -389,6 +393,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Pipeline, "author_rights"): 4,
     (PipelineBuild, "submodules"): 4,
     (PipelineBuild, "lfs"): 4,
+    (PipelineBuild, "host_key"): DEPLOY_KEYS,
+    (Pipeline, "pinned_host_key"): DEPLOY_KEYS,
     (UpdatePipeline, "author_rights"): 4,
     (PipelineSpec, "stack_config"): 4,
     (Pipeline, "owner"): 4,

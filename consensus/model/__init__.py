@@ -35,6 +35,7 @@ address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them
+ssh.py               SSH addresses of repositories, and host keys
 commit_status.py     the status of commits at git servers
 path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Annotated, Literal
-from urllib.parse import quote, urlsplit
+from urllib.parse import SplitResult, quote, urlsplit
 
 from msgspec import Meta, Struct
 
 from consensus.model.namespace import Name
+from consensus.model.ssh import parse_ssh_address
 
 
 class CommitStatus(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -41,18 +42,24 @@ class CommitStatus(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         if self.api_url:
             api = self.api_url.rstrip("/")
         elif self.type == "github":
-            is_public = urlsplit(repository_url).hostname == "github.com"
+            is_public = _split(repository_url).hostname == "github.com"
             api = "https://api.github.com" if is_public else f"{_server(repository_url)}/api/v3"
         else:
             api = "/".join((_server(repository_url), *before, "api/v1"))
         return f"{api}/repos/{owner}/{name}/statuses/{commit}"
 
 
+def _split(url: str) -> SplitResult:
+    """Split the repository's URL. For an SSH address, split the one that it usually has on the web."""
+    ssh = parse_ssh_address(url)
+    return urlsplit(url if ssh is None else f"https://{ssh.host}/{ssh.path.lstrip('/')}")
+
+
 def _server(url: str) -> str:
-    parts = urlsplit(url)
+    parts = _split(url)
     return f"{parts.scheme}://{parts.netloc}"
 
 
 def _path(url: str) -> str:
     """``user/repo`` for ``https://github.com/user/repo.git``."""
-    return urlsplit(url).path.strip("/").removesuffix(".git")
+    return _split(url).path.strip("/").removesuffix(".git")

@@ -24,6 +24,7 @@ from consensus.model.pipeline_step import (
 )
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.quantity import Duration, duration_problems, duration_s
+from consensus.model.ssh import PinnedHostKey, is_ssh, parse_host_keys, parse_ssh_address, ssh_address_problems
 from consensus.model.strategy import ABTesting, Strategy
 from consensus.model.urls import url_problems
 
@@ -44,6 +45,7 @@ class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         dockerfile: the path of the Dockerfile in the repository.
         submodules: whether to get the submodules; otherwise their directories are empty.
         lfs: whether to get the files in Git LFS; otherwise they contain their pointers.
+        host_key: the public keys of the SSH server, one in each line; by default the first one that it shows.
     """
 
     build_command: Command = ""
@@ -52,6 +54,7 @@ class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     dockerfile: Path = "Dockerfile"
     submodules: bool = True
     lfs: bool = True
+    host_key: Annotated[str, Meta(max_length=16_384)] = ""
 
 
 class PipelineDeployment(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -99,8 +102,8 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """What a pipeline does.
 
     Attributes:
-        repository_url: of a git repository, such as ``https://github.com/user/repo``.
-        repository_secret: the name of a secret with an access token, or with ``user:password``, for the repository.
+        repository_url: of a git repository, such as ``https://github.com/user/repo`` or ``git@host:user/repo``.
+        repository_secret: the name of a secret with an access token, ``user:password``, or a private SSH key.
         poll_interval: how often to look for a new commit or tag, such as ``5m``; by default never.
         trigger_config: what begins a run; by default all pushes to the branch.
         steps: commands in containers, in this order. `build_command` and `test_command` are the short form of two.
@@ -131,7 +134,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""
-        yield from _url_problems("repository_url", self.repository_url, ("https",))
+        yield from self._repository_problems()
         if not is_ref(self.branch):
             yield "branch", f"expected the name of a branch, got {self.branch!r}"
         unreadable = list(duration_problems(self, ("poll_interval",), positive=("poll_interval",)))
@@ -156,6 +159,19 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             if isinstance(config.strategy, ABTesting):
                 yield "deployment_config.strategy.type", "expected another one than ab-testing, which names its images"
             yield from ((f"deployment_config.strategy.{name}", text) for name, text in config.strategy.problems())
+
+    def _repository_problems(self) -> Iterator[tuple[str, str]]:
+        if is_ssh(self.repository_url):
+            yield from ssh_address_problems("repository_url", self.repository_url)
+            if self.repository_secret is None:
+                yield "repository_secret", "required with an SSH address: `hivemind secret keygen` makes a deploy key"
+        else:
+            yield from _url_problems("repository_url", self.repository_url, ("https",))
+        if self.build_config.host_key:
+            try:
+                parse_host_keys(self.build_config.host_key)
+            except ValueError as error:
+                yield "build_config.host_key", str(error)
 
     def _build_problems(self) -> Iterator[tuple[str, str]]:
         build, test = self.build_config, self.test_config
@@ -185,6 +201,8 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from _url_problems("status_config.api_url", status.api_url, ("https",))
         if status.secret is None and self.repository_secret is None:
             yield "status_config.secret", "required without repository_secret: it has the access token"
+        elif status.secret is None and is_ssh(self.repository_url):
+            yield "status_config.secret", "required with an SSH address: statuses need an access token"
 
     @property
     def triggers(self) -> PipelineTriggers:
@@ -256,6 +274,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         scheduled_until_s: the last instant of the schedule that has begun a run, in Unix seconds.
         newest: the newest commit of the branch, or the newest tag, that a run was begun for.
         author_rights: of the user who last wrote the spec. Runs do nothing that this user could not do.
+        pinned_host_key: the key that its SSH server showed at the first connection.
         owner: of a pipeline that deploys a stack; otherwise None.
     """
 
@@ -270,7 +289,16 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     newest: str = ""
     scheduled_until_s: float = 0.0
     author_rights: AuthorRights = "nodes"
+    pinned_host_key: PinnedHostKey | None = None
     owner: PipelineOwner | None = None
+
+    @property
+    def host_keys(self) -> list[str]:
+        """The keys that its SSH server may have; none before the first connection, and for HTTPS."""
+        address, pinned = parse_ssh_address(self.spec.repository_url), self.pinned_host_key
+        if address is not None and self.spec.build_config.host_key:
+            return parse_host_keys(self.spec.build_config.host_key)
+        return [pinned.key] if address is not None and pinned is not None and pinned.server == address.server else []
 
     @property
     def app(self) -> str:

@@ -135,6 +135,7 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.TriggerPipeline: ("pipelines", "name"),
     commands.RollBackPipeline: ("pipelines", "name"),
     commands.SetPipelineHook: ("pipelines", "name"),
+    commands.PinHostKey: ("pipelines", "name"),
     commands.PushToPipeline: ("pipelines", "name"),
     commands.RerunPipeline: ("pipeline_runs", "run_id"),
     commands.CancelPipelineRun: ("pipeline_runs", "run_id"),

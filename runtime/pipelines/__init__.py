@@ -11,6 +11,7 @@ progress    the step, the log and the reports of an attempt
 tools       what the runs of a node share
 poller      looks for new commits
 checkout    gets a commit of a git repository
+deploy_keys   logs in to SSH servers, and checks their host keys
 git_urls    pure: the addresses of repositories, submodules and LFS servers
 lfs         gets the files that a checkout has in Git LFS
 workspace   packs the files of a run, for containers and for the builder

@@ -1,7 +1,7 @@
 """Gets one commit of a git repository, without its history, but with its submodules and its files in Git LFS.
 
-On nodes, only HTTPS is allowed, and nothing of this machine's user or system takes part: no credentials, hooks or
-filters. The login is in the environment, where only root and the daemon's user can read it.
+On nodes, only HTTPS is allowed, and SSH with a deploy key. Nothing of this machine's user or system takes part: no
+credentials, hooks or filters. The login is in the environment, where only root and the daemon's user can read it.
 
 The repository names the servers of its submodules and of LFS. So they pass the same checks as its own URL, and get its
 login only if they are the same server.
@@ -15,7 +15,7 @@ import re
 import shlex
 import shutil
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -30,9 +30,10 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.urls import without_login
 from runtime import oom_scores
 from runtime.pipelines import git_urls, lfs
+from runtime.pipelines.deploy_keys import DeployKey, Unreachable, explain_ssh
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
 from runtime.request_errors import REQUEST_ERRORS
-from runtime.user_urls import UserUrls
+from runtime.user_urls import Address, UserUrls
 
 TIMEOUT_S = 600.0
 LOOK_TIMEOUT_S = 30.0
@@ -105,16 +106,20 @@ Show = Callable[[str], Awaitable[None]]
 class Repository:
     """A repository at `url`.
 
-    `login` is an access token, or a user and a password with a colon between them. `personal` is for the command line:
-    git then has the settings, credential helpers and SSH keys of its user. All methods raise CheckoutFailed.
+    `login` is an access token, or a user and a password with a colon between them. `key` is for an SSH address.
+    `personal` is for the command line: git then has the settings, credential helpers and SSH keys of its user. All
+    methods raise CheckoutFailed.
     """
 
-    def __init__(self, url: str, login: str, urls: UserUrls, *, personal: bool = False) -> None:
+    def __init__(
+        self, url: str, login: str, urls: UserUrls, *, personal: bool = False, key: DeployKey | None = None
+    ) -> None:
         self._url = url
         self._login = login
         self._urls = urls
         self._personal = personal
-        self._schemes = _PERSONAL_SCHEMES if personal else ("https",)
+        self._key = key
+        self._schemes = _PERSONAL_SCHEMES if personal else ("https",) if key is None else ("https", "ssh")
 
     async def check_out(
         self, branch: str, known: Commit | None, folder: Path, show: Show, extras: Extras = _ALL
@@ -188,12 +193,17 @@ class Repository:
             raise CheckoutFailed("expected its url in .gitmodules")
         if depth >= _DEEPEST:
             raise CheckoutFailed(f"expected at most {_DEEPEST} levels of submodules")
-        url = git_urls.resolve_submodule(given, self._url)
-        if not self._personal:
+        url = self._choose_protocol(git_urls.resolve_submodule(given, self._url))
+        if find_server(url) != find_server(self._url):
+            return Repository(url, "", self._urls, personal=self._personal)
+        return Repository(url, self._login, self._urls, personal=self._personal, key=self._key)
+
+    def _choose_protocol(self, url: str) -> str:
+        """Check a URL that the repository names. Returns it for HTTPS if it is for SSH, and there is no key for it."""
+        if not (self._personal or (self._key is not None and git_urls.shares_ssh_server(url, self._url))):
             url = git_urls.convert_to_https(url, self._url)
         check_url(url, self._schemes)
-        login = self._login if find_server(url) == find_server(self._url) else ""
-        return Repository(url, login, self._urls, personal=self._personal)
+        return url
 
     async def _read_settings(self, folder: Path, name: str, extra: str) -> dict[str, str]:
         """Return the settings in a file of the commit; none if it is missing. Raises ExtraFailed for `extra`."""
@@ -241,10 +251,7 @@ class Repository:
         given = settings.get("lfs.url") or settings.get("remote.origin.lfsurl") or ""
         if given and not git_urls.expand_scp(given).startswith("ssh://"):
             return lfs.Link(without_login(given))
-        url = given or self._url
-        if not self._personal:
-            url = git_urls.convert_to_https(url, self._url)
-        check_url(url, self._schemes)
+        url = self._choose_protocol(given or self._url)
         if find_server(url).scheme != "ssh":
             return lfs.Link(git_urls.derive_lfs_url(url))
         await self._resolve(url)
@@ -253,7 +260,7 @@ class Repository:
         alias = 'alias.lfs-login=!eval "${GIT_SSH_COMMAND:-$(git config core.sshCommand || echo ssh)}" \'"$@"\' #'
         command = f"git-lfs-authenticate {shlex.quote(path)} download"
         with _limit(TIMEOUT_S):
-            answer = await self._git(folder, _ignore, {}, "-c", alias, "lfs-login", *server, command)
+            answer = await self._connect(folder, _ignore, "-c", alias, "lfs-login", *server, command)
         try:
             return msgspec.json.decode(os.fsencode(answer), type=lfs.Link)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -305,7 +312,7 @@ class Repository:
         """The output of a git command that asks the server."""
 
         async def ask() -> str:
-            return await self._git(folder, show, await self._settings(), *command, "--", self._url, *refs)
+            return await self._connect(folder, show, *command, "--", self._url, *refs)
 
         try:
             try:
@@ -319,6 +326,27 @@ class Repository:
             if not self._login:
                 raise
             raise CheckoutFailed("the server refuses the login in repository_secret") from error
+
+    async def _connect(self, folder: Path, show: Show, *arguments: str) -> str:
+        """Return the output of a git command that connects to the repository's server."""
+        if (key := self._key) is None:
+            return await self._git(folder, show, await self._settings(), *arguments)
+        server = find_server(self._url)
+
+        async def connect(address: Address) -> str:
+            async with key.open(str(address), server.port) as variables:
+                return await self._git(folder, show, variables, *arguments)
+
+        try:
+            *others, last = await self._urls.addresses(server.host, server.port)
+        except httpx2.ConnectError as error:
+            raise CheckoutFailed(str(error)) from error
+        except OSError as error:
+            raise CheckoutFailed(f"{server.host}: {error.strerror or error}") from error
+        for address in others:
+            with suppress(Unreachable):
+                return await connect(address)
+        return await connect(last)
 
     async def _new_url(self) -> str:
         """Where the server says that the repository is now."""
@@ -398,7 +426,7 @@ class Repository:
         for line in lines:
             await show(line)
         if done.returncode != 0:
-            raise _explain(lines, done.returncode)
+            raise (self._key and explain_ssh(lines)) or _explain(lines, done.returncode)
         return os.fsdecode(done.stdout)
 
 

@@ -11,9 +11,10 @@ from urllib.parse import urljoin, urlsplit
 
 from msgspec import Struct
 
+from consensus.model.ssh import parse_ssh_address
 from consensus.model.urls import url_problems, without_login
 
-_SCP = re.compile(r"(?P<server>(?:\w[\w.-]*@)?\w[\w.-]*):(?![:]|//)(?P<path>[^-].*)")
+_SCP = re.compile(r"(?P<server>(?:\w[\w.+-]*@)?(?:\w[\w.-]*|\[[0-9a-fA-F:.]+\])):(?![:]|//)(?P<path>[^-].*)")
 _PORTS = {"https": 443, "http": 80, "ssh": 22, "git": 9418}
 
 
@@ -48,6 +49,12 @@ def keeps_server(url: str, new_url: str) -> bool:
     except ValueError:
         return False
     return old == new or (old, new) == (Server("http", old.host, 80), Server("https", old.host, 443))
+
+
+def shares_ssh_server(url: str, other: str) -> bool:
+    """Return whether both are valid SSH addresses on one server."""
+    first, second = parse_ssh_address(url), parse_ssh_address(other)
+    return first is not None and second is not None and first.server == second.server
 
 
 def check_url(url: str, schemes: Collection[str]) -> None:

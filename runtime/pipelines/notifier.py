@@ -17,6 +17,7 @@ from consensus.model.pipeline_run import PipelineNotice, PipelineRun
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.pipelines import notice as notices
+from runtime.pipelines.deploy_keys import is_private_key
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice
 from runtime.pipelines.poster import NotTaken, Poster
@@ -141,4 +142,6 @@ class Notifier:
             return None
         # The login for the repository may have a user before the token.
         token = secret(target.secret) if target.secret else secret(spec.repository_secret).rpartition(":")[2]
+        if is_private_key(token):
+            raise LookupError("status_config.secret: expected an access token, got an SSH key")
         return notices.commit_status(pipeline, run, run.commit.hash, target, token)

@@ -8,8 +8,10 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from consensus.commands import AnyCommand
+from consensus.commands import AnyCommand, PinHostKey
+from consensus.model.namespace import in_command
 from consensus.model.pipeline import Pipeline
+from consensus.model.ssh import PinnedHostKey, parse_ssh_address
 from consensus.replica.watch import Watch
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.engine.docker.step_cgroups import StepLimits
@@ -17,6 +19,7 @@ from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.node.conditions import NodeConditions
 from runtime.pipelines.checkout import Repository
+from runtime.pipelines.deploy_keys import DeployKey, is_private_key
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.logs import RunLogs
 from runtime.tasks.image_pulls import ImagePulls
@@ -71,11 +74,28 @@ class Tools(Struct, frozen=True, kw_only=True):
 
 
 def repository_of(pipeline: Pipeline, tools: Tools) -> Repository:
-    """Raises CheckoutFailed if the secret with its login is missing."""
+    """Raises CheckoutFailed if the secret with its login is missing, or does not suit the URL."""
     name, login = pipeline.spec.repository_secret, ""
     if name is not None:
         try:
             login = tools.secret(pipeline.namespace, name).decode("utf-8-sig").strip()
         except (LookupError, UnicodeDecodeError) as error:
             raise CheckoutFailed(f"repository_secret: {error}") from error
-    return Repository(pipeline.spec.repository_url, login, tools.urls)
+    url = pipeline.spec.repository_url
+    if (address := parse_ssh_address(url)) is None:
+        if is_private_key(login):
+            raise CheckoutFailed(
+                "repository_secret: expected an access token, got an SSH key, which needs an SSH address"
+            )
+        return Repository(url, login, tools.urls)
+    if not is_private_key(login):
+        raise CheckoutFailed("repository_secret: expected a private SSH key, such as `hivemind secret keygen` makes")
+
+    async def pin(host_key: str) -> None:
+        try:
+            await tools.report(PinHostKey(pipeline.name, PinnedHostKey(address.server, host_key)))
+        except StepFailed as error:
+            raise CheckoutFailed(str(error)) from error
+
+    way_out = f"`hivemind pipeline update {in_command(pipeline.name, pipeline.namespace)} --host-key KEY`"
+    return Repository(url, "", tools.urls, key=DeployKey(login, pipeline.host_keys, pin, way_out))

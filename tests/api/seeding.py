@@ -175,6 +175,7 @@ class Seeded:
             "/volumes/create": {**fresh, "name": f"{self.namespace}-new-volume"},
             "/security/scan": {"image": "x", "namespace": self.namespace},
             "/security/secrets/create": {**fresh, "value": "x"},
+            "/security/secrets/keygen": fresh,
             "/security/secrets/{secret_name}": {"description": "changed"},
             "/config-files": {**fresh, "content": "x"},
             "/certificates": {**fresh, **self._pem},

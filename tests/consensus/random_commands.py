@@ -29,6 +29,7 @@ from consensus.model.pipeline_run import BuiltImage, Commit, RunState
 from consensus.model.run import RunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
+from consensus.model.ssh import PinnedHostKey
 from consensus.model.strategy import (
     ABTesting,
     BlueGreen,
@@ -285,7 +286,7 @@ def _tenant(rng: random.Random) -> Tenant:
 
 def _pipeline(rng: random.Random) -> PipelineSpec:
     return PipelineSpec(
-        repository_url="https://git.example/web",
+        repository_url=rng.choice(["https://git.example/web", "git@git.example:web"]),
         deployment_config=rng.choice([None, PipelineDeployment(app=rng.choice(_APPS))]),
         repository_secret=rng.choice([None, *_DATA]),
         webhook_url=rng.choice(["", "https://hooks.example"]),
@@ -335,6 +336,7 @@ _SELDOM: list[_Maker] = [
     ),
     lambda rng, _: c.CreatePipeline(Pipeline(name=rng.choice(_PIPELINES), spec=_pipeline(rng))),
     lambda rng, _: c.UpdatePipeline(rng.choice(_PIPELINES), _pipeline(rng)),
+    lambda rng, _: c.PinHostKey(rng.choice(_PIPELINES), PinnedHostKey("git.example:22", rng.choice("kl"))),
     lambda rng, _: c.DeletePipeline(rng.choice(_PIPELINES)),
     lambda rng, _: c.TriggerPipeline(rng.choice(_PIPELINES), rng.choice(["", "v1"])),
     lambda rng, _: c.RollBackPipeline(rng.choice(_PIPELINES), Commit("a" * 40)),

@@ -427,6 +427,7 @@ def _contents(scene: Scene) -> dict[str, Any]:
             *(lambda name, value=value, use=use: Write(secret(name, value), then=use(name)) for value, use in uses),
             registry_login,
         ],
+        f"POST {secrets}/keygen": [lambda name: Write({"name": name})],
         **_noun(
             *(scene, "/config-files", "config_file_name", lambda name: {"name": name, "content": "text"}),
             change=lambda name: {"content": "new"},

@@ -204,13 +204,13 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         **_all(FREE, "no_cache pull shm_size"),
     },
     PipelineSpec: {
-        # Nodes refuse URLs that lead to themselves (runtime/user_urls.py). Git gets only HTTPS and checked refs.
+        # Nodes refuse URLs that lead to themselves (runtime/user_urls.py). Git gets HTTPS or SSH, and checked refs.
         **_all(CONFINED, "repository_url branch webhook_url status_config"),
         **_all(CONFINED, "repository_secret webhook_secret build_config test_config steps cache_config"),
         **_all(CONFINED, "deployment_config stack_config"),
         **_all(FREE, "poll_interval trigger_config run_config"),
     },
-    PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile submodules lfs"),
+    PipelineBuild: _all(CONFINED, "build_command docker_image build_args dockerfile submodules lfs host_key"),
     PipelineTests: {**_all(CONFINED, "test_command reports_path"), "timeout_seconds": FREE},
     PipelineStep: {**_all(CONFINED, "image command env secrets reports_path"), **_all(FREE, "name timeout")},
     StepSecret: _all(CONFINED, "name env target"),

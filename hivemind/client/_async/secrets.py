@@ -48,6 +48,11 @@ class AsyncSecretMethods(AsyncOperations):
         )
         return typed(await self.post("/security/secrets/create", body), models.Done)
 
+    async def create_deploy_key(self, name: str, *, namespace: str | None = None) -> models.DeployKey:
+        """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
+        body = given({"name": name, "namespace": namespace})
+        return typed(await self.post("/security/secrets/keygen", body), models.DeployKey)
+
     async def secret(self, name: str) -> models.SecretDetail:
         """Get a secret and its users, without its value."""
         return typed(await self.get(f"/security/secrets/{path_part(name)}"), models.SecretDetail)

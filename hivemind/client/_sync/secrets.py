@@ -48,6 +48,11 @@ class SyncSecretMethods(SyncOperations):
         )
         return typed(self.post("/security/secrets/create", body), models.Done)
 
+    def create_deploy_key(self, name: str, *, namespace: str | None = None) -> models.DeployKey:
+        """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
+        body = given({"name": name, "namespace": namespace})
+        return typed(self.post("/security/secrets/keygen", body), models.DeployKey)
+
     def secret(self, name: str) -> models.SecretDetail:
         """Get a secret and its users, without its value."""
         return typed(self.get(f"/security/secrets/{path_part(name)}"), models.SecretDetail)

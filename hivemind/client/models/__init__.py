@@ -244,6 +244,7 @@ from hivemind.client.models.pipelines import (
     Webhook,
 )
 from hivemind.client.models.secrets import (
+    DeployKey,
     NewestVersion,
     Secret,
     SecretDetail,
@@ -312,6 +313,7 @@ __all__ = [
     "ContainerHealthReport",
     "Content",
     "CreatedJoinToken",
+    "DeployKey",
     "Deployed",
     "DeployedObject",
     "Deployment",

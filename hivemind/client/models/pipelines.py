@@ -40,6 +40,7 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
         webhook_secret: the name of the secret that signs these requests.
         status_config: how the git server shows the status of commits; null if it does not.
         repository_secret: the name of the secret with the login for the repository.
+        host_key_fingerprints: of the keys that the SSH server may have; empty before the first connection.
         poll_interval: how often the cluster looks for a new commit or tag; null for never.
         trigger_config: what begins a run.
         cache_config: directories that stay between runs.
@@ -65,6 +66,7 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
     webhook_secret: str | None
     status_config: dict[str, Any] | None
     repository_secret: str | None
+    host_key_fingerprints: list[str]
     poll_interval: str | int | float | None
     trigger_config: dict[str, Any]
     steps: list[dict[str, Any]]

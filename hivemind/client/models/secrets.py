@@ -34,6 +34,14 @@ class Secret(Struct, frozen=True, kw_only=True):
     last_accessed: str | None
 
 
+class DeployKey(Struct, frozen=True, kw_only=True):
+    """A new deploy key. `public_key` is for the settings of the repository."""
+
+    name: str
+    public_key: str
+    message: str
+
+
 class SecretDetail(Struct, frozen=True, kw_only=True):
     """A secret and its users.
 

@@ -55,8 +55,9 @@ _SPEC_OPTIONS = (
     click.argument("pipeline_name", metavar="[NAME]", required=False),
     click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the body of POST /cicd/pipelines."),
     click.option("--name", help="Name of the pipeline, and of the app that it deploys."),
-    click.option("--repository", "repository_url", metavar="URL", help="URL of the git repository: https://…"),
-    click.option("--repository-secret", metavar="NAME", help="Secret with an access token for the repository."),
+    click.option("--repository", "repository_url", metavar="URL", help="URL of the git repository: https://… or git@…"),
+    click.option("--repository-secret", metavar="NAME", help="Secret with an access token or an SSH key."),
+    click.option("--host-key", metavar="KEY", help="Public key of the SSH server (default: the first one seen)."),
     click.option("--branch", help="Branch to build (default: main)."),
     click.option("--submodules/--no-submodules", default=None, help="Get the submodules (default: yes)."),
     click.option("--lfs/--no-lfs", default=None, help="Get the files in Git LFS (default: yes)."),
@@ -88,6 +89,7 @@ _SPEC_OPTIONS = (
     click.option(
         "--status-secret", metavar="NAME", help="Secret with an access token for that (default: the repository's)."
     ),
+    click.option("--status-api-url", metavar="URL", help="API of the git server, if it is not at the usual place."),
     click.option("--cache", multiple=True, metavar="PATH", help="Keep this directory between runs (repeatable)."),
     click.option("--build-arg", multiple=True, metavar="KEY=VALUE", help="Set a variable of the build (repeatable)."),
     click.option("--replicas", type=int, help="Number of replicas of the app."),
@@ -155,7 +157,7 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
     body = dict(base)
     body |= pick_given(options, _PLAIN)
     for part, names in (
-        ("build_config", ("docker_image", "build_command")),
+        ("build_config", ("docker_image", "build_command", "host_key")),
         ("test_config", ("test_command", "reports_path")),
     ):
         merge(body, part, pick_given(options, names))
@@ -165,7 +167,11 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
     if options["schedule"] == "":
         body["trigger_config"].pop("time_zone", None)
     merge(body, "run_config", pick_given(options, ("timeout",)))
-    status = {"type": options["commit_status"], "secret": options["status_secret"]}
+    status = {
+        "type": options["commit_status"],
+        "secret": options["status_secret"],
+        "api_url": options["status_api_url"],
+    }
     merge(body, "status_config", {name: value for name, value in status.items() if value is not None})
     if options["cache"]:
         merge(body, "cache_config", {"paths": list(options["cache"])})

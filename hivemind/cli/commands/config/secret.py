@@ -123,6 +123,21 @@ def update(session: Session, name: str, file: Path | None, keep_newline: bool, *
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
+@secret.command()
+@click.argument("name")
+@pass_session
+def keygen(session: Session, name: str) -> None:
+    """Create a secret with a new SSH key for a private repository, and print its public key.
+
+    Add the public key to the deploy keys of the repository, and name the secret in --repository-secret.
+    """
+    answer = session.ask(lambda client: client.post(f"{_PATH}/keygen", {"name": name}))
+    if session.output == "table":
+        click.echo(answer["public_key"])
+    else:
+        show(session.output, answer)
+
+
 add_versions(secret, _PATH, "List the versions of a secret, newest first.")
 add_request(secret, "rm", "DELETE", _PATH + "/{name}", "Delete a secret that no app or job uses.")
 

@@ -12,6 +12,7 @@ import { useFields } from "../parts/form.js";
 import { Page } from "../parts/page.js";
 import { Empty } from "../parts/state.js";
 import { Table } from "../parts/table.js";
+import { NewDeployKey } from "./secrets/deploy-key.js";
 import { FileField, Stored } from "./secrets/stored.js";
 
 /** Secrets and config files differ in little. */
@@ -47,7 +48,7 @@ function List({ kind }) {
     { title: "Updated by", value: (one) => one.updated_by },
     ...(secret ? [since("Last used", "last_accessed")] : []),
   ];
-  return html`<${Page} title=${secret ? "Secrets" : "Config files"} tabs=${tabs} actions=${html`<${New} kind=${kind} />`} command=${[kind.command, "ls"]}>
+  return html`<${Page} title=${secret ? "Secrets" : "Config files"} tabs=${tabs} actions=${html`${secret && html`<${NewDeployKey} />`}<${New} kind=${kind} />`} command=${[kind.command, "ls"]}>
     <${Table} sorted label=${`${kind.noun}s`} rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
       href=${(/** @type {any} */ one) => to(kind.page, one.name, "", one.namespace)} filters=${{ Namespace: (/** @type {any} */ one) => one.namespace }}
       empty=${html`<${Empty} title=${`No ${kind.noun}s yet.`}>

@@ -19,6 +19,15 @@ func (c *Client) CreateSecret(ctx context.Context, secret *types.Secret) (*types
 	return one[types.Done](ctx, c, post, "/security/secrets/create", body)
 }
 
+// CreateDeployKey creates a secret with a new private SSH key, for the repository_secret of pipelines and stacks.
+func (c *Client) CreateDeployKey(ctx context.Context, name, namespace string) (*types.DeployKey, error) {
+	body := struct {
+		Name      string `json:"name"`
+		Namespace string `json:"namespace,omitempty"`
+	}{name, namespace}
+	return one[types.DeployKey](ctx, c, post, "/security/secrets/keygen", body)
+}
+
 // Secret gets a secret and its users, without its value.
 func (c *Client) Secret(ctx context.Context, name string) (*types.SecretDetail, error) {
 	return one[types.SecretDetail](ctx, c, get, "/security/secrets/"+part(name), nil)

@@ -25,8 +25,8 @@ const PIPELINE = {
 };
 
 /** @param {any} field @param {string} namespace */
-const usual = (field, namespace) => html`${field("repository", "Repository", { required: true, type: "url", hint: "Such as https://github.com/user/repo." })} ${field("branch", "Branch", { required: true })}
-  ${field("secret", "Secret", { as: SecretField, namespace, hint: "A secret with an access token, for private repositories." })} ${field("image", "Image", { hint: "The image that runs the commands, such as node:22." })}
+const usual = (field, namespace) => html`${field("repository", "Repository", { required: true, hint: "Such as https://github.com/user/repo or git@github.com:user/repo." })} ${field("branch", "Branch", { required: true })}
+  ${field("secret", "Secret", { as: SecretField, namespace, hint: "A secret with an access token or an SSH key, for private repositories." })} ${field("image", "Image", { hint: "The image that runs the commands, such as node:22." })}
   ${field("build", "Build command", { type: "area", more: { rows: 2 }, hint: "Such as npm ci && npm run build." })} ${field("test", "Test command", { type: "area", more: { rows: 2 }, hint: "Such as npm test." })}
   ${field("reports", "Test reports", { hint: "The JUnit file or directory that the tests write." })} ${field("schedule", "Schedule", { hint: "Such as @daily. Leave empty to run only on new commits." })}
   ${field("poll", "Polling interval", { hint: "How often to check for new commits, such as 5m. Leave empty to rely on a webhook." })}`;
@@ -42,7 +42,7 @@ export function NewPipeline() {
 
 /** What a request that changes the pipeline takes. @param {any} pipeline */
 export function specOf(pipeline) {
-  const { id, created_at, updated_at, last_run_status, last_run_message, last_run_at, ...spec } = pipeline;
+  const { id, created_at, updated_at, last_run_status, last_run_message, last_run_at, host_key_fingerprints, ...spec } = pipeline;
   // An empty deployment_config means something: the pipeline deploys.
   const says = (/** @type {[string, any]} */ [name, value]) => name === "deployment_config" ? value !== null : !["null", '""', "{}", "[]"].includes(JSON.stringify(value));
   return Object.fromEntries(Object.entries(spec).filter(says));

@@ -67,6 +67,7 @@ export function Pipeline({ name, tab }) {
               ["Paths", pipeline.trigger_config.paths?.join(", ") || "all"],
               ["Tags", pipeline.trigger_config.tags?.join(", ")],
               ["Schedule", pipeline.trigger_config.schedule],
+              ["SSH host key", pipeline.host_key_fingerprints?.join(", ")],
               ["Polling", pipeline.poll_interval ? `every ${pipeline.poll_interval}` : "no"],
               ["Deploys", pipeline.deployment_config ? (pipeline.deployment_config.app ?? name) : "nothing"],
             ]} />

@@ -9,7 +9,7 @@ type Pipeline struct {
 	ID        string `json:"id,omitempty"`
 	Name      string `json:"name"`
 	Namespace string `json:"namespace,omitempty"`
-	// RepositoryURL: of a git repository, such as https://github.com/user/repo.
+	// RepositoryURL: of a git repository, such as https://github.com/user/repo or git@host:user/repo.
 	RepositoryURL string     `json:"repository_url"`
 	Branch        string     `json:"branch,omitempty"`
 	CreatedAt     *time.Time `json:"created_at,omitempty"`
@@ -19,7 +19,7 @@ type Pipeline struct {
 	// LastRunMessage: why it failed.
 	LastRunMessage string     `json:"last_run_message,omitempty"`
 	LastRunAt      *time.Time `json:"last_run_at,omitempty"`
-	// RepositorySecret: the name of a secret with an access token, or with user:password, for the repository.
+	// RepositorySecret: the name of a secret with an access token, user:password, or a private SSH key.
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	// PollInterval: how often to look for a new commit or tag, such as 5m; by default never.
 	PollInterval Quantity `json:"poll_interval,omitempty"`
@@ -78,6 +78,8 @@ type PipelineBuild struct {
 	Submodules *bool `json:"submodules,omitempty"`
 	// Lfs: whether to get the files in Git LFS; otherwise they contain their pointers.
 	Lfs *bool `json:"lfs,omitempty"`
+	// HostKey: the public keys of the SSH server, one in each line; by default the first one that it shows.
+	HostKey string `json:"host_key,omitempty"`
 
 	rest string // of a newer server
 }
@@ -218,6 +220,8 @@ type PipelineDetail struct {
 	StatusConfig *CommitStatus `json:"status_config"`
 	// RepositorySecret: the name of the secret with the login for the repository.
 	RepositorySecret string `json:"repository_secret"`
+	// HostKeyFingerprints: of the keys that the SSH server may have; empty before the first connection.
+	HostKeyFingerprints []string `json:"host_key_fingerprints"`
 	// PollInterval: how often the cluster looks for a new commit or tag; null for never.
 	PollInterval Quantity `json:"poll_interval"`
 	// TriggerConfig: what begins a run.

@@ -34,6 +34,13 @@ type Secret struct {
 	rest string // of a newer server
 }
 
+// DeployKey is a new deploy key. PublicKey is for the settings of the repository.
+type DeployKey struct {
+	Name      string `json:"name"`
+	PublicKey string `json:"public_key"`
+	Message   string `json:"message"`
+}
+
 // SecretDetail is a secret and its users.
 type SecretDetail struct {
 	ID           string            `json:"id"`

@@ -1,0 +1,54 @@
+"""Deploy keys that the cluster makes, and pipelines with SSH addresses."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_private_key
+
+from consensus.log.features import DEPLOY_KEYS
+from consensus.model.ssh import compute_fingerprint
+from runtime.pipelines.deploy_keys import generate_key_pair
+from tests.api.conftest import World
+
+KEYGEN = "/security/secrets/keygen"
+PIPELINE = {"name": "web", "repository_url": "git@git.example:ann/web.git", "repository_secret": "key"}
+
+
+@pytest.fixture
+def level() -> int:
+    return DEPLOY_KEYS
+
+
+@pytest.fixture
+async def world(level: int) -> World:
+    made = World()
+    await made.found(feature_level=level)
+    return made
+
+
+async def test_the_answer_has_the_public_half_of_the_stored_key(world: Any, admin: Any) -> None:
+    status, answer = await admin.send("POST", KEYGEN, {"name": "key"})
+    assert status == 201
+    assert (await admin.send("POST", KEYGEN, {"name": "key"}))[0] == 409, "a key in use is never replaced"
+    (name,) = world.fsm.state.secrets
+    stored = load_ssh_private_key(world.deps.secret_values.open(world.fsm.state, name, 1), None)
+    assert answer["public_key"] == stored.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+    assert "PRIVATE" not in str(answer)
+
+
+async def test_a_pipeline_shows_its_host_key_and_can_be_written_back(admin: Any) -> None:
+    host_key = generate_key_pair()[1]
+    await admin.send("POST", KEYGEN, {"name": "key"})
+    assert (await admin.send("POST", "/cicd/pipelines", {**PIPELINE, "build_config": {"host_key": host_key}}))[0] == 201
+    shown = await admin.get("/cicd/pipelines/web")
+    assert shown["host_key_fingerprints"] == [compute_fingerprint(host_key)]
+    assert (await admin.send("PUT", "/cicd/pipelines/web", shown))[0] == 200
+
+
+@pytest.mark.parametrize("level", [DEPLOY_KEYS - 1])
+async def test_ssh_addresses_wait_for_older_nodes(world: Any, admin: Any) -> None:
+    await admin.send("POST", KEYGEN, {"name": "key"})
+    assert (await admin.send("POST", "/cicd/pipelines", PIPELINE))[0] == 409
+    assert not world.fsm.state.pipelines
