@@ -1,7 +1,7 @@
 """The nouns as clients see them: frozen Structs that are made from the replicated state, a file per noun.
 
 address.py         floating addresses, with the nodes that hold them
-app.py             apps
+app.py             apps; image_update.py: the last look at their tags
 backup.py          backup schedules
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools
 container.py       containers, which are the state's tasks

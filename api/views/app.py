@@ -27,6 +27,7 @@ from api.views.deployment import deployment_message
 from api.views.fields import same_fields
 from api.views.guard_warnings import warn_of_replicas
 from api.views.image_scan import ImageScanView, scans_of_app
+from api.views.image_update import ImageCheckView, describe_image_check
 from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -37,6 +38,7 @@ from consensus.model.findings import is_about_ports
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import known_digest
+from consensus.model.image_update import ImageUpdates
 from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
 from consensus.model.namespace import short
 from consensus.model.quantity import Duration, Memory
@@ -295,6 +297,8 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     endpoint_mode: EndpointMode | None = None
     virtual_services: list[VirtualService] = field(default_factory=list)
     service_links: bool = False
+    image_updates: ImageUpdates | None = None
+    image_check: ImageCheckView | None = None
     image_scans: list[ImageScanView] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -386,6 +390,7 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         deploy_watch_s=choose_watch_s(app, deploy_watch_s),
         revision=app.revision,
         generation=app.generation,
+        image_check=describe_image_check(state, app),
         image_scans=scans_of_app(state, app, now_s),
         warnings=[*([loss] if loss else []), *warn_of_replicas(state, app)],
     )

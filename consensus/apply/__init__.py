@@ -22,7 +22,7 @@ deployment.py      deployments; rollout.py: what they do to the app; hook.py: th
 encryption.py      encryption of the overlay
 global_app.py      apps with a replica on each node
 http_route.py      domains and paths of apps
-image_scan.py      results of image scans
+image_scan.py      results of image scans; image_update.py: new images of apps
 job.py             jobs; run.py: their runs
 join_token.py      join tokens
 move.py            moves of running replicas
@@ -72,6 +72,7 @@ from consensus.apply import (
     encryption,
     global_app,
     image_scan,
+    image_update,
     job,
     join_token,
     move,
@@ -203,6 +204,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdateNetworkPolicy: network_policy.update,
     commands.UpdateSecurityPolicy: security_policy.update,
     commands.DeleteSecurityPolicy: security_policy.delete,
+    commands.RecordImageCheck: image_update.record,
+    commands.DeployNewImages: image_update.deploy,
     commands.RecordImageScan: image_scan.record,
     commands.CreateService: service.create,
     commands.UpdateService: service.update,

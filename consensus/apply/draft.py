@@ -22,6 +22,7 @@ from consensus.model.audit import REMEMBERED, AuditNote, AuditRecord
 from consensus.model.cluster import Cluster
 from consensus.model.deployment import Deployment
 from consensus.model.event import Event, EventPosition, EventType
+from consensus.model.image_update import ImageCheck
 from consensus.model.job import Job
 from consensus.model.node import Node, RemovedNode
 from consensus.model.origin import OnceRecord
@@ -231,6 +232,14 @@ class Draft:
         self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         if old is not None and old.spec.replicas != app.spec.replicas and not app.spec.is_global:
             self._record_stop(app, old.spec.replicas)
+        if app.spec.image_updates is None:
+            self._forget_image_check(app)
+        elif app.name not in self.state.image_checks:
+            self.put(ImageCheck(app=app.name))
+
+    def _forget_image_check(self, app: App) -> None:
+        if app.name in self.state.image_checks:
+            self.delete(ImageCheck, app.name)
 
     def _record_stop(self, app: App, previous_replicas: int) -> None:
         """Keep the number of replicas while the app has none, whether a stop, a scaling or a deployment took them."""
@@ -324,6 +333,7 @@ class Draft:
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         if app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)
+        self._forget_image_check(app)
         for name, revision in [key for key in self.state.specs if key[0] == app.name]:
             self._forget_unused_spec(name, revision)
 

@@ -49,6 +49,7 @@ _NOT_OF_REPLICAS = (
     "endpoint_mode",
     "virtual_services",
     "service_links",
+    "image_updates",
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")

@@ -16,7 +16,7 @@ cluster.py         founding, and the cluster's own secrets
 cluster_image.py   images that the cluster itself holds
 config_file.py     config files
 deployment.py      deployments
-image_scan.py      results of image scans
+image_scan.py      results of image scans; image_update.py: new images of apps
 job.py             jobs and their runs
 join_token.py      join tokens
 move.py            moves of running replicas
@@ -111,6 +111,7 @@ from consensus.commands.deployment import (
     RollbackDeployment,
 )
 from consensus.commands.image_scan import RecordImageScan
+from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.job import (
     AttemptRun,
     CreateJob,
@@ -380,6 +381,8 @@ AnyCommand = (
     | UpdateSecurityPolicy
     | DeleteSecurityPolicy
     | RecordImageScan
+    | RecordImageCheck
+    | DeployNewImages
     | PushImage
     | RemoveImageName
     | ReportImageHolders

@@ -55,6 +55,7 @@ from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImag
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.image_scan import RecordImageScan
+from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.join_token import UseJoinToken
 from consensus.commands.node import EvacuateNode, ReportConditions, ReportDevices, ReportFacts, ReportPaths, ReportPorts
 from consensus.commands.node_pool import ReportNodePool
@@ -293,6 +294,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     FinishFailover: 4,
     ReportPool: 4,
     AssignAddress: 4,
+    RecordImageCheck: 4,
+    DeployNewImages: 4,
     AnnounceHolder: 4,
     ReportMirror: 4,
     ForgetMirrors: 4,
@@ -381,6 +384,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (AppSpec, "image_volumes"): 4,
     **{(ScratchMount, name): 4 for name in ("executable", "mode", "uid", "gid")},
     (AppSpec, "endpoint_mode"): 4,
+    (AppSpec, "image_updates"): 4,
     (AppSpec, "virtual_services"): 4,
     **{(kind, "service_links"): 4 for kind in (AppSpec, JobSpec)},
     **{(kind, name): 4 for kind in (AppSpec, JobSpec, SideContainer) for name in ("gpus", "gpu_vendor")},
@@ -439,6 +443,8 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.NO_ISOLATION: 4,
     AlertKind.JOB_FAILED: 4,
     AlertKind.REBOOT_FAILED: 4,
+    AlertKind.NEW_IMAGE: 4,
+    AlertKind.IMAGE_CHECK_FAILED: 4,
     AlertKind.VOLUME_FULL: 4,
     AlertKind.COPY_LATE: 4,
     AlertKind.ADDRESS_UNHELD: 4,

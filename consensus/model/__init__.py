@@ -23,6 +23,7 @@ move.py              moves of running replicas
 image_settings.py    settings of the removal of unused images; observability_settings.py: of exported metrics
 part_alerts.py       alerts about failing parts of daemons
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
+image_update.py      the settings for new images of apps, and the last look at their tags
 cluster_image.py     images that the cluster itself holds
 container.py         checks of the texts in a container's spec
 pattern_words.py     words for the patterns of fields, in place of regular expressions

@@ -45,6 +45,8 @@ class AlertKind(enum.StrEnum):
     NO_ISOLATION = "no-isolation"
     JOB_FAILED = "job-failed"
     REBOOT_FAILED = "reboot-failed"
+    NEW_IMAGE = "new-image"
+    IMAGE_CHECK_FAILED = "image-check-failed"
     VOLUME_FULL = "volume-full"
     ADDRESS_UNHELD = "address-unheld"
     ADDRESS_CONTESTED = "address-contested"

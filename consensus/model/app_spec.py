@@ -13,6 +13,7 @@ from consensus.model.autoscale import Autoscale
 from consensus.model.dependency import Dependency, dependency_problems
 from consensus.model.health_check import HealthCheck, PortName
 from consensus.model.http_route import HttpRoute, route_problems
+from consensus.model.image_update import ImageUpdates
 from consensus.model.namespace import Name, Reference, short
 from consensus.model.node import HostPort
 from consensus.model.published_port import PublishedPort, PublishMode, canonical, check_host_address
@@ -138,6 +139,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             `vip` by default; the names of other apps lead to their healthy replicas.
         virtual_services: services whose names lead to their virtual addresses, and these only to ready replicas, as in
             Kubernetes.
+        image_updates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
     """
 
     mode: Literal["replicated", "global"] = "replicated"
@@ -159,6 +161,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     image_volumes: Literal["keep", "discard"] = "keep"
     endpoint_mode: EndpointMode | None = None
     virtual_services: list[VirtualService] = field(default_factory=list)
+    image_updates: ImageUpdates | None = None
 
     @property
     def own_endpoint_mode(self) -> EndpointMode | None:
@@ -334,6 +337,10 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             yield from self._not_global()
         if self.autoscale is not None:
             yield from ((f"autoscale.{name}", text) for name, text in self.autoscale.problems())
+        if self.image_updates is not None:
+            yield from ((f"image_updates.{name}", text) for name, text in self.image_updates.problems())
+            if not self.resolve_image:
+                yield "image_updates", "expected none without resolve_image: the app would have no digest to compare"
         yield from dependency_problems(self.name, self.depends_on)
         if self.most_replicas > 1:
             problem = f"expected true or nothing: up to {self.most_replicas} replicas write it"

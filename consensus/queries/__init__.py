@@ -17,6 +17,7 @@ endpoints.py        whether the name of a service leads to its virtual address, 
 first_start.py      whether the first replicas of a new app work
 followed_apps.py    apps that restart after an app that they depend on was updated or restarted
 image_policy.py     what the security policies say of images
+image_updates.py    which tags of an app are watched, and which new images it lacks
 isolation_needs.py  which workloads depend on the packet rules of their node
 machine_order.py    makes the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation

@@ -31,6 +31,7 @@ from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.deployment import Deployment, shares
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan
+from consensus.model.image_update import ImageCheck
 from consensus.model.isolation import Isolation
 from consensus.model.job import Job
 from consensus.model.join_token import JoinToken
@@ -186,6 +187,7 @@ class State(Struct, frozen=True, kw_only=True):
     storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
     reboots: Annotated[Map[str, RebootRun], Table(key="id", level=4)] = Map()
     addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
+    image_checks: Annotated[Map[str, ImageCheck], Table(key="app", level=4)] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()

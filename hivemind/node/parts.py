@@ -36,6 +36,7 @@ from hivemind.observability.address_metrics import collect_address_metrics
 from hivemind.observability.export_metrics import of_exports
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
+from hivemind.orchestrator.image_updates import ImageWatcher
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
@@ -125,6 +126,14 @@ class Parts:
             urls=urls,
             run_key=self.pipelines.stacks.key,
         )
+        self._image_watcher = ImageWatcher(
+            core.fsm,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            resolve=deps.resolve_image,
+            scan=self.images.scans.scan,
+            wall_s=time.time,
+        )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         self.api = ApiServer(
             config,
@@ -157,6 +166,7 @@ class Parts:
             *self.network.list_parts(),
             Part("orchestrator", self.orchestrator.run),
             Part("volume-groups", self._keep_volumes, optional=False),
+            Part("image-updates", self._image_watcher.run),
             Part("reboots", self._reboots.run),
             Part("reboot-command", self._machine.run),
             *self.containers.list_parts(),

@@ -18,6 +18,7 @@ Which replicas and runs are wanted:
 global_apps.py      the nodes of apps with one replica on each node
 autoscaling.py      the number of replicas by CPU use; cpu_use.py computes the use, cpu_reader.py reads it
 new_versions.py     deploys apps again when their secrets or configs change
+image_updates.py    looks up the tags of apps, and reports or rolls out new images
 followers.py        restarts apps after others
 rollout.py          the next step of each deployment
 hooks.py            the hooks of a deployment

@@ -22,6 +22,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute, Redirect
+from consensus.model.image_update import ImageUpdates
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.mounts import BindMount, DataDirectory, DataMount, ScratchMount, VolumeMount
 from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
@@ -102,7 +103,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     AppSpec: {
         **_WORKLOAD,
         "ports": Rule(reserved=values.host_ports),
-        **_all(CONFINED, "mode health_check service aliases virtual_services routes update_strategy"),
+        **_all(CONFINED, "mode health_check service aliases virtual_services routes update_strategy image_updates"),
         **_all(FREE, "replicas restart drain_timeout depends_on min_available reschedule_after rebalance autoscale"),
         **_all(FREE, "stable_names image_volumes endpoint_mode"),
     },
@@ -112,6 +113,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         **_all(FREE, "backoff_limit retry_delay timeout history"),
     },
     VirtualService: _all(CONFINED, "name ports headless includes_unready"),
+    ImageUpdates: _all(FREE, "mode interval"),
     VirtualPort: _all(CONFINED, "port protocol name"),
     SideContainer: {**_CONTAINER, "name": CONFINED, "health_check": CONFINED},
     VolumeMount: {

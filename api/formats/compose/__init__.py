@@ -6,6 +6,7 @@ loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
 devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it
+image_updates.py     `image_updates` of services, and at the top of a compose file for all of them
 model.py             the project as ``docker compose config --format json`` prints it
 networks.py          the networks of a compose project, and who is in them
 node_paths.py        warnings about the paths of nodes that services mount

@@ -29,6 +29,7 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
     """The settings of a service that compose files have no keys for. A text is the short form of a route."""
 
     routes: list[HttpRoute | str] | None = None
+    image_updates: Any = None
 
 
 class Routed(Struct, frozen=True):

@@ -25,7 +25,9 @@ def read_volume_policies(
     The top is not for volumes that cannot have copies: external ones, those of other types, and those of global apps.
     """
     # Files keep settings for several services at the top, under an anchor.
-    top = {field: value for field, value in (project.extension or {}).items() if field != "routes"}
+    top = {
+        field: value for field, value in (project.extension or {}).items() if field not in ("routes", "image_updates")
+    }
     defaults = _read(top, EXTENSION, notes) or PolicyRequest()
     on_each_node = {mount.name for app in apps.values() if app.is_global for mount in app.all_volumes}
     requests = {}

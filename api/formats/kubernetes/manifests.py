@@ -42,6 +42,7 @@ from api.formats.kubernetes.storage_classes import StorageClasses
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.expansion import Allowance
+from consensus.model.image_update import expand_image_updates
 from consensus.model.job import JobSpec
 from consensus.model.namespace import name_from
 from consensus.model.network_policy import NetworkPolicy
@@ -64,6 +65,8 @@ _IGNORED = {
 _GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
 _COMPARISONS_PER_VALUE = 20
 _RIGHTS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
+
+_IMAGE_UPDATES = "hivemind.image-updates"
 
 
 def translate_manifests(
@@ -175,6 +178,9 @@ class _Manifests:
                 if workload is not None:
                     name = document["metadata"]["name"].lower()
                     apps[name] = self._map_app(_format_place(document), name, kind, workload)
+                    metadata = read_metadata(document)
+                    if metadata is not None and (updates := (metadata.annotations or {}).get(_IMAGE_UPDATES)):
+                        apps[name]["image_updates"] = expand_image_updates(updates)
                     self._labels[name] = apps[name]["labels"]
                     if workload.replicas is None and kind != "DaemonSet":
                         unsized.add(name)

@@ -59,6 +59,8 @@ def deploy_body(
         body, "health_check", pick_given(options, ("interval", "timeout", "retries", "start_period"), prefix="health_")
     )
     _merge_scaling(body, options["autoscale"], options["min_available"])
+    if options["image_updates"] is not None:
+        _merge_image_updates(body, options["image_updates"])
     if options["restart"] is not None:
         merge(body, "restart", restart("--restart", options["restart"]))
     if env or env_files or env_rm:
@@ -174,6 +176,13 @@ def make_health_target(command: str | None, http: str | None, tcp: int | None) -
             raise click.UsageError(f"--health-http: expected PORT/PATH or /PATH, got {http!r}")
         return {"http": {"path": f"/{path}", **({"port": int(port)} if port else {})}}
     return None if tcp is None else {"tcp": {"port": tcp}}
+
+
+def _merge_image_updates(body: dict[str, Any], text: str) -> None:
+    from consensus.model.image_update import expand_image_updates
+
+    fields = expand_image_updates(text)
+    body["image_updates"] = get_mapping(body, "image_updates") | fields if isinstance(fields, dict) else None
 
 
 def _merge_scaling(body: dict[str, Any], autoscale: str | None, min_available: str | None) -> None:

@@ -36,6 +36,10 @@ def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
     for field in ("env", "labels"):
         if isinstance(items := body.get(field), list):
             body[field] = dict(_parse_assignments(field, items))
+    if "image_updates" in body:
+        from consensus.model.image_update import expand_image_updates
+
+        body["image_updates"] = expand_image_updates(body["image_updates"])
     policy = body.get("restart")
     if isinstance(policy, str) or policy is False:
         body["restart"] = restart("restart", policy or "no")  # YAML reads `no` as false.

@@ -83,6 +83,11 @@ _OPTIONS = (
         help="Scale from MIN to MAX replicas, to use PERCENT of the reserved CPU.",
     ),
     click.option(
+        "--image-updates",
+        metavar="notify|auto[@INTERVAL]|off",
+        help="Report a new image of the tag, or roll it out (default interval: 6h).",
+    ),
+    click.option(
         "--depends-on",
         multiple=True,
         metavar="APP[:started]",

@@ -180,6 +180,30 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     unchecked: bool = False
 
 
+class NewImage(Struct, frozen=True, kw_only=True):
+    """A tag that has another digest than the app.
+
+    Attributes:
+        tried: whether the app has had the image, or a rollout of it. It is then not rolled out automatically.
+    """
+
+    image: str
+    digest: str
+    tried: bool
+
+
+class ImageCheck(Struct, frozen=True, kw_only=True):
+    """The last look at the tags of an app with `image_updates`.
+
+    Attributes:
+        problem: why a tag was not looked up, or why its image was not rolled out.
+    """
+
+    checked_at: datetime
+    new_images: list[NewImage]
+    problem: str | None
+
+
 class Severities(Struct, frozen=True, kw_only=True):
     """The number of vulnerabilities of each severity."""
 
@@ -313,6 +337,8 @@ class AppDetail(App, frozen=True, kw_only=True):
     endpoint_mode: str | None = None
     virtual_services: list[dict[str, Any]] = field(default_factory=list)
     service_links: bool = False
+    image_updates: dict[str, Any] | None = None
+    image_check: ImageCheck | None = None
     image_scans: list[ImageScan] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 

@@ -18,6 +18,8 @@ const NAMED = ["apps", "nodes", "jobs", "pipelines", "certificates"];
 export const REMEDIES = {
   "app-failing": ["Check the status and the logs of its replicas. If a change broke it, roll it back under Revisions.", "apps"],
   "rollout-failed": ["Check the logs of the failed replicas, correct the change and deploy again.", "apps", "revisions"],
+  "new-image": ["Update the app with the same tag to roll the new image out.", "apps"],
+  "image-check-failed": ["Check the registry and the namespace's login for it. The cluster asks again within 15 minutes.", "apps"],
   "data-left-behind": ["A replica left its anonymous volume on a lost node. Mount that volume by its name to return to the data, or delete it.", "apps"],
   "volume-missing": ["Mount the disk with the data again, or restore a backup or a kept copy. To start empty, reset the volume.", "volumes"],
   "volume-full": ["The alert ends when the volume has room again.", "volumes"],

@@ -5,11 +5,11 @@ import { bytes, plural } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
 import { portRanges, rangeText } from "../../core/ranges.js";
 import { Facts, Panel } from "../../parts/page.js";
-import { Status } from "../../parts/state.js";
+import { Ago, Status } from "../../parts/state.js";
 
 /** What the page shows elsewhere, or by name. */
 const KNOWN =
-  "name namespace image image_digest replicas running_replicas status service created_at updated_at containers env resources ports volumes secrets configs deployment_id deployment_message revision generation outdated_replicas deploy_watch_s warnings image_scans routes domains labels".split(
+  "name namespace image image_digest replicas running_replicas status service created_at updated_at containers env resources ports volumes secrets configs deployment_id deployment_message revision generation outdated_replicas deploy_watch_s warnings image_scans image_check routes domains labels".split(
     " ",
   );
 
@@ -28,6 +28,11 @@ function linesOf(value) {
   return Object.entries(value).filter(([, inner]) => isSet(inner)).map(([name, inner]) => `${name}: ${shown(inner)}`);
 }
 
+/** @param {{check: any}} props */
+const NewImages = ({ check }) => html`
+  ${check.new_images.map((/** @type {any} */ one) => html`<div><code class="value">${one.image}@${one.digest}</code></div>`)}
+  ${check.problem ?? (check.new_images.length ? "found" : "none")}, checked <${Ago} at=${check.checked_at} />`;
+
 /** @param {{app: any}} props */
 export function Settings({ app }) {
   const [visible, setVisible] = useState(false);
@@ -40,6 +45,7 @@ export function Settings({ app }) {
       <${Facts} rows=${[
         ["Image", html`<code>${app.image}</code>`],
         ["Digest", app.image_digest && html`<code class="value">${app.image_digest}</code>`],
+        ["New images", app.image_check && html`<${NewImages} check=${app.image_check} />`],
         ["Service", app.service],
         ["CPU", [cpu && `${plural(cpu, "core")} reserved`, mostCpu && `limit ${plural(mostCpu, "core")}`].filter(Boolean).join(", ") || "no limit"],
         ["Memory", [memory && `${bytes(memory)} reserved`, mostMemory && `limit ${bytes(mostMemory)}`].filter(Boolean).join(", ") || "no limit"],

@@ -88,6 +88,7 @@ export function AppForm({ app = "", namespace = "" }) {
         ${field("configs", "Config files", { ...rows(2), hint: "One per line, such as name:/etc/app.conf." })}
         ${field("cpu", "CPU limit", { type: "number", hint: "Cores, such as 0.5.", more: { min: 0, step: "any" } })} ${field("memory", "Memory limit", { hint: "Such as 512M." })}
         ${field("check", "Health check", { hint: "An HTTP path that responds while the app is healthy, such as /healthz." })}
+        ${field("updates", "New versions", { hint: "When the tag moves, notify raises an alert and auto rolls it out. auto@1h checks every hour." })}
       </div>
     <//>`;
   return html`<form class="deploy" onSubmit=${review}>

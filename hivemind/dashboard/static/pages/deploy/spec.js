@@ -59,6 +59,14 @@ export const APP = {
   cpu: number("resources.cpu_limit", "--cpu-limit"),
   memory: size("resources.memory_limit", "--memory-limit"),
   check: { ...text("health_check", "--health-http"), write: (check) => (check?.http ? (check.http.path ?? "/") : ""), read: (path) => ({ http: { path: path.trim() } }) },
+  updates: {
+    ...text("image_updates", "--image-updates"),
+    write: (updates) => [updates?.mode, updates?.interval].filter(Boolean).join("@"),
+    read: (line) => {
+      const [mode, interval] = line.trim().split("@");
+      return mode === "off" ? null : { mode, ...(interval && { interval }) };
+    },
+  },
   args: words("args"),
 };
 

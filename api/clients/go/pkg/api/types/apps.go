@@ -121,6 +121,8 @@ type Deployment struct {
 	// VirtualServices: services whose names lead to their virtual addresses, and these only to ready replicas, as in
 	// Kubernetes.
 	VirtualServices []VirtualService `json:"virtual_services,omitempty"`
+	// ImageUpdates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
+	ImageUpdates *ImageUpdates `json:"image_updates,omitempty"`
 
 	rest string // of a newer server
 }
@@ -685,6 +687,17 @@ type VirtualPort struct {
 	rest string // of a newer server
 }
 
+// ImageUpdates is part of what POST /deploy takes. What happens when the tag of one of an app's images has a new
+// digest.
+type ImageUpdates struct {
+	// Mode: notify raises an alert; auto rolls the image out by the app's update_strategy.
+	Mode string `json:"mode"`
+	// Interval: how often the registry is asked. Docker Hub may count each question as a pull.
+	Interval Quantity `json:"interval,omitempty"`
+
+	rest string // of a newer server
+}
+
 // DeployResult is the result of a deploy.
 type DeployResult struct {
 	AppID string `json:"app_id"`
@@ -847,6 +860,8 @@ type AppDetail struct {
 	EndpointMode       string            `json:"endpoint_mode"`
 	VirtualServices    []VirtualService  `json:"virtual_services"`
 	ServiceLinks       bool              `json:"service_links"`
+	ImageUpdates       *ImageUpdates     `json:"image_updates"`
+	ImageCheck         *ImageCheck       `json:"image_check"`
 	ImageScans         []ImageScan       `json:"image_scans"`
 	Warnings           []string          `json:"warnings"`
 }
@@ -878,6 +893,22 @@ type Autoscaled struct {
 	PreviousReplicas int       `json:"previous_replicas"`
 	Replicas         int       `json:"replicas"`
 	Reason           string    `json:"reason"`
+}
+
+// ImageCheck is the last look at the tags of an app with image_updates.
+type ImageCheck struct {
+	CheckedAt time.Time  `json:"checked_at"`
+	NewImages []NewImage `json:"new_images"`
+	// Problem: why a tag was not looked up, or why its image was not rolled out.
+	Problem string `json:"problem"`
+}
+
+// NewImage is a tag that has another digest than the app.
+type NewImage struct {
+	Image  string `json:"image"`
+	Digest string `json:"digest"`
+	// Tried: whether the app has had the image, or a rollout of it. It is then not rolled out automatically.
+	Tried bool `json:"tried"`
 }
 
 // ImageScan is the latest scan of an image.

@@ -350,6 +350,18 @@ func (v VirtualPort) MarshalJSON() ([]byte, error) {
 	return marshal(plain(v), v.rest)
 }
 
+// UnmarshalJSON keeps the fields that ImageUpdates lacks.
+func (i *ImageUpdates) UnmarshalJSON(data []byte) error {
+	type plain ImageUpdates
+	return unmarshal(data, (*plain)(i), &i.rest)
+}
+
+// MarshalJSON adds the fields that ImageUpdates lacks.
+func (i ImageUpdates) MarshalJSON() ([]byte, error) {
+	type plain ImageUpdates
+	return marshal(plain(i), i.rest)
+}
+
 // UnmarshalJSON keeps the fields that Stack lacks.
 func (s *Stack) UnmarshalJSON(data []byte) error {
 	type plain Stack

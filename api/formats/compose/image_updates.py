@@ -1,0 +1,33 @@
+"""`image_updates` in `x-hivemind` of services, and at the top of a compose file for all of them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import convert_or_note
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.routes import EXTENSION
+from consensus.model.app_spec import AppSpec
+from consensus.model.image_update import ImageUpdates, expand_image_updates
+
+FIELD = "image_updates"
+
+
+def add_image_updates(project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]) -> dict[str, AppSpec]:
+    """Return `apps`, which are by the names of their services, with the setting. A service's own wins."""
+    default = _read(project.extension or {}, EXTENSION, notes)
+    result = {}
+    for name, app in apps.items():
+        own = project.services[name].get(EXTENSION)
+        place = f"services.{name}.{EXTENSION}"
+        updates = _read(own, place, notes) if isinstance(own, dict) and FIELD in own else default
+        result[name] = app if updates is None else replace(app, image_updates=updates)
+    return result
+
+
+def _read(extension: Mapping[str, object], place: str, notes: list[Note]) -> ImageUpdates | None:
+    fields = expand_image_updates(extension.get(FIELD))
+    return None if fields is None else convert_or_note(fields, ImageUpdates, f"{place}.{FIELD}", notes)

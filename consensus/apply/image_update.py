@@ -1,0 +1,66 @@
+"""New images of apps with `image_updates`. The draft creates and deletes the rows with their apps."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from consensus.apply import deployment
+from consensus.apply.draft import Draft
+from consensus.commands import CreateDeployment, DeployNewImages, RecordImageCheck
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Change
+from consensus.model.image import ImageFound, pinned
+from consensus.model.image_pin import images_of, with_digests
+from consensus.model.image_update import ImageCheck, NewImage
+from consensus.model.side_container import SideContainer
+from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.image_updates import list_due_images
+from consensus.store.state import State
+
+C = TypeVar("C", bound=AppSpec | SideContainer)
+
+
+def record(draft: Draft, command: RecordImageCheck) -> AnyOutcome:
+    check = draft.state.image_checks.get(command.app)
+    if check is None:
+        return not_found("app with image_updates", command.app)
+    tried = _list_past_images(draft.state, draft.state.apps[command.app]) if command.images else set()
+    tried |= {_pin(new) for new in check.images if new.tried}
+    images = tuple(replace(new, tried=_pin(new) in tried) for new in command.images)
+    draft.put(ImageCheck(app=command.app, checked_at_s=draft.time_s, images=images, problem=command.problem))
+    return Done()
+
+
+def _pin(new: NewImage) -> str:
+    return pinned(new.image, new.found.digest)
+
+
+def _list_past_images(state: State, app: App) -> set[str]:
+    """Return the images in the app's history. Somebody may have left them by a rollback, which must last."""
+    return {image for entry in app.history for image in images_of(state.specs[app.name, entry.revision])}
+
+
+def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
+    app = draft.state.apps.get(command.app)
+    due = [] if app is None else list_due_images(draft.state, app)
+    if app is None or not due:
+        return conflict(f"app {command.app!r} has no new image to roll out")
+    check, past = draft.state.image_checks[app.name], _list_past_images(draft.state, app)
+    draft.put(replace(check, images=tuple(replace(new, tried=new.tried or new in due) for new in check.images)))
+    found = {new.image: new.found for new in due if _pin(new) not in past}
+    if not found:
+        return Done()
+    spec = _renew(app.spec, found).with_sides(lambda side: _renew(side, found))
+    # As in a user's update, the hooks run, and those with the same tag get the same image.
+    strategy = None if spec.update_strategy is None else with_digests(spec.update_strategy, found)
+    return deployment.create(draft, CreateDeployment(app.name, Change(spec=spec), strategy, execute=True))
+
+
+def _renew(container: C, found: dict[str, ImageFound]) -> C:
+    new = found.get(container.image)
+    if new is None or container.pull_policy == "never":
+        return container
+    return replace(container, image_digest=new.digest, image_architectures=new.architectures)

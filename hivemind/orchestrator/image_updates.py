@@ -1,0 +1,180 @@
+"""Looks up the tags of apps with `image_updates` while this node leads, and reports or rolls out new images."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+
+import structlog
+import trio
+
+from api.deps import ImageUnresolved, ResolveImage
+from consensus.commands import AnyCommand, DeployNewImages, RaiseAlert, RecordImageCheck, ResolveAlert
+from consensus.log.errors import ConsensusError
+from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.app import App
+from consensus.model.image import pinned
+from consensus.model.image_update import ImageCheck, NewImage
+from consensus.model.namespace import in_command
+from consensus.model.quantity import duration_s
+from consensus.outcomes import Refusal
+from consensus.queries.image_policy import list_policies
+from consensus.queries.image_updates import list_due_images, list_new_images, list_watched
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from runtime.container_access import GatewayError
+from runtime.supervision.containment import contained
+
+log = structlog.get_logger()
+
+_LOOK_AGAIN_S = 2.0
+RETRY_S = 900.0
+"""After a problem, unless the app's interval is shorter. Asking sooner would prolong a registry's rate limit."""
+_KINDS = (AlertKind.NEW_IMAGE, AlertKind.IMAGE_CHECK_FAILED)
+
+
+class ImageWatcher:
+    """Runs on every node, and acts only on the leader. It asks for one tag at a time, to spare the registries.
+
+    Args:
+        proposer: submits to this node's Raft only.
+        scan: scans an image of a namespace for vulnerabilities. Raises GatewayError.
+    """
+
+    def __init__(
+        self,
+        fsm: StateMachine,
+        proposer: Proposer,
+        raft: RaftView,
+        *,
+        resolve: ResolveImage,
+        scan: Callable[[str, str], Awaitable[object]],
+        wall_s: Callable[[], float],
+    ) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._raft = raft
+        self._resolve = resolve
+        self._scan = scan
+        self._wall_s = wall_s
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(self._raft, lambda _term: self._lead())
+
+    async def _lead(self) -> None:
+        while True:
+            for name in sorted(self._fsm.state.image_checks):
+                with contained(f"new images of app {name}"):
+                    await self._tend(name)
+                await trio.lowlevel.checkpoint()
+            for command in plan_alerts(self._fsm.state, self._wall_s()):
+                await self._propose(command)
+            if self._fsm.state.image_checks or _map_alerts(self._fsm.state):
+                await trio.sleep(_LOOK_AGAIN_S)
+                continue
+            while not self._fsm.state.image_checks:
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    async def _tend(self, name: str) -> None:
+        state = self._fsm.state
+        if name not in state.image_checks:
+            return
+        app, check = state.apps[name], state.image_checks[name]
+        if is_due(app, check, self._wall_s()):
+            await self._propose(await self._look_up(state, app))
+        elif due := list_due_images(state, app):
+            await self._scan_all(due, app.spec.namespace)
+            refusal = await self._propose(DeployNewImages(name))
+            state = self._fsm.state
+            if refusal and name in state.apps and list_due_images(state, state.apps[name]):
+                await self._propose(RecordImageCheck(name, check.images, f"the update was refused: {refusal}"))
+
+    async def _look_up(self, state: State, app: App) -> RecordImageCheck:
+        images: list[NewImage] = []
+        problems = []
+        for image, digest in list_watched(state, app.spec):
+            if not digest:
+                problems.append(f"{image} was deployed without a digest, so there is nothing to compare")
+                continue
+            try:
+                if (found := await self._resolve(image, app.spec.namespace)) is None:
+                    raise ImageUnresolved("the leader's engine knows no registry of it")
+            except ImageUnresolved as error:
+                problems.append(f"{image} was not looked up: {error}")
+                # An outage must not make the cluster forget that an image has failed.
+                images += [new for new in list_new_images(state, app) if (new.image, new.replaces) == (image, digest)]
+            else:
+                images += [NewImage(image=image, replaces=digest, found=found)] if found.digest != digest else []
+        return RecordImageCheck(app.name, tuple(images), "; ".join(problems))
+
+    async def _scan_all(self, images: list[NewImage], namespace: str) -> None:
+        """Security policies decide by the results, or by their lack, when the rollout begins."""
+        if any(policy.enforce for policy in list_policies(self._fsm.state, namespace)):
+            for new in images:
+                try:
+                    await self._scan(pinned(new.image, new.found.digest), namespace)
+                except GatewayError as error:
+                    log.warning("image_not_scanned", image=new.image, reason=str(error))
+
+    async def _propose(self, command: AnyCommand) -> str:
+        """Return why the command was refused, or "". The caller looks at the state again, whatever the outcome."""
+        try:
+            outcome = (await self._proposer.propose(command)).outcome
+        except ConsensusError as error:
+            log.info("image_check_not_stored", command=type(command).__name__, reason=str(error))
+            return ""
+        return outcome.message if isinstance(outcome, Refusal) else ""
+
+
+def is_due(app: App, check: ImageCheck, wall_s: float) -> bool:
+    """Return whether the app's tags are to be looked up now."""
+    updates = app.spec.image_updates
+    if updates is None or app.rollout:
+        return False
+    if check.checked_at_s is None or (check.problem and app.updated_at_s > check.checked_at_s):
+        return True
+    interval_s = duration_s(updates.interval)
+    # A former leader's clock may have been far ahead.
+    return abs(wall_s - check.checked_at_s) >= (min(interval_s, RETRY_S) if check.problem else interval_s)
+
+
+def plan_alerts(state: State, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
+    """Return the commands that make the alerts say what the checks have found."""
+    present = _map_alerts(state)
+    wanted = {
+        kind.id_of(name): Alert(
+            id=kind.id_of(name),
+            severity=Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING,
+            resource=f"app/{name}",
+            message=message,
+            created_at_s=wall_s,
+            kind=kind,
+            subject=name,
+        )
+        for name in sorted(state.image_checks)
+        for kind, message in _list_news(state, state.apps[name])
+    }
+    return [
+        *(RaiseAlert(alert) for alert in wanted.values() if present.get(alert.id) != alert.message),
+        *(ResolveAlert(alert_id) for alert_id in sorted(present.keys() - wanted.keys())),
+    ]
+
+
+def _map_alerts(state: State) -> dict[str, str]:
+    return {alert.id: alert.message for alert in state.alerts.values() if alert.kind in _KINDS}
+
+
+def _list_news(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:
+    if problem := state.image_checks[app.name].problem:
+        yield AlertKind.IMAGE_CHECK_FAILED, problem
+    is_automatic = app.spec.image_updates is not None and app.spec.image_updates.mode == "auto"
+    waiting = [new for new in list_new_images(state, app) if not is_automatic or (new.tried and not app.rollout)]
+    if waiting:
+        news = ", ".join(f"{new.image} is now {new.found.digest}" for new in waiting)
+        why = ", which the app has tried or had before" if is_automatic else ""
+        command = f"hivemind app update {in_command(app.name, app.spec.namespace)} --image {app.spec.image}"
+        is_own = any(new.image == app.spec.image for new in waiting)
+        yield AlertKind.NEW_IMAGE, news + why + (f"; `{command}` rolls it out" if is_own else "")
