@@ -95,3 +95,29 @@ def test_replicas_keep_their_digest_until_the_image_is_set_again(docker_host: st
             cluster.stop()
             for digest in (old, new):
                 engine.request("DELETE", f"/images/{site.image.removesuffix(':1')}@{digest}?force=1")
+
+
+@pytest.mark.soak
+def test_an_app_with_automatic_updates_follows_its_tag(docker_host: str, tmp_path: Path) -> None:
+    engine = EngineApi(docker_host)
+    with (
+        Registry() as registry,
+        Cluster(nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host) as cluster,
+    ):
+        site = Site(cluster, engine, registry)
+        digests = [registry.push(site.tag, VERSION="old")]
+        try:
+            site.ask(1, "POST", "/deploy", site.body | {"image_updates": {"mode": "auto", "interval": "10s"}})
+            site.wait_for({"old": 1}, digests[0])
+            digests.append(registry.push(site.tag, VERSION="new"))
+            site.wait_for({"new": 1}, digests[1])
+            registry.close()
+            problem = wait_until(
+                lambda: site.ask(1, "GET", "/apps/web")["image_check"]["problem"], 60.0, "the outage is shown"
+            )
+            assert "connection refused" in problem
+            site.wait_for({"new": 1}, digests[1])
+        finally:
+            cluster.stop()
+            for digest in digests:
+                engine.request("DELETE", f"/images/{site.image.removesuffix(':1')}@{digest}?force=1")
