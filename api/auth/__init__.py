@@ -2,6 +2,7 @@
 
 authenticator.py  checks the Authorization header and returns an Identity (identity.py)
 tokens.py         JWTs
+oidc/             logins at OpenID Connect providers
 api_keys.py       API keys
 run_tokens.py     the tokens of runs that deploy stacks; run_identity.py: their rights
 passwords.py      password hashes; weak_passwords.py: the passwords that are refused

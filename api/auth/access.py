@@ -55,7 +55,7 @@ RESOURCES = (
     "deployments", "alerts", "events",
     "nodes", "cluster", "metrics", "users", "roles", "groups", "api-keys", "audit",
     "network-policies", "images", "security-policies", "tenants", "alert-receivers", "silences",
-    "cloud-providers", "cloud-instances", "node-pools", "addresses",
+    "cloud-providers", "cloud-instances", "node-pools", "addresses", "login-providers",
 )  # fmt: skip
 NAMESPACED = frozenset(RESOURCES[: RESOURCES.index("nodes")])
 """The resources that belong to namespaces. A permission with a scope applies only to these."""

@@ -20,6 +20,7 @@ from api.catch_up import CatchUp
 from api.deps import Deps
 from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
 from consensus.model.user import User, trace_lineage
+from consensus.queries.provider_users import explain_lapse
 from consensus.store.state import State
 
 REMEMBER_S = 60.0
@@ -73,7 +74,8 @@ class Authenticator:
     async def _learned(self, state: State) -> bool:
         """Whether the leader knows other users or keys than those in `state`, by which credentials were refused."""
         now = await self._catch_up.find_newer(state)
-        return now is not None and (now.users is not state.users or now.api_keys is not state.api_keys)
+        tables = ("users", "api_keys", "provider_users", "login_providers")
+        return now is not None and any(getattr(now, table) is not getattr(state, table) for table in tables)
 
     def identify_token(self, token: str) -> Identity:
         """The identity for a JWT or an API key. Raises AuthenticationFailed, Unavailable."""
@@ -159,7 +161,7 @@ class Authenticator:
         return user
 
     async def _matches(self, user: User | None, password: str) -> bool:
-        password_hash = user.password_hash if user is not None else await self._decoy()
+        password_hash = (user and user.password_hash) or await self._decoy()
         return await self._deps.passwords.verify(password_hash, password)
 
     def _refusal(self, error: AuthenticationFailed) -> ApiError:
@@ -227,6 +229,8 @@ def _key_identity(token: str, state: State, now_s: float) -> Identity:
     owner = state.users.get(key.created_by)
     if owner is None:
         raise AuthenticationFailed("the API key's user was deleted")
+    if lapse := explain_lapse(state, owner.id, now_s):
+        raise AuthenticationFailed(lapse)
     keys = tuple(trace_lineage(state.api_keys, key))
     if keys[-1].parent_id:
         raise AuthenticationFailed("the API key was created with a key that is revoked")

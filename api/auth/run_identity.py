@@ -11,6 +11,7 @@ from api.http.errors import AuthenticationFailed
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import trace_lineage
+from consensus.queries.provider_users import explain_lapse
 from consensus.store.state import State
 
 TAKE_OVER = "whoever saves the stack's settings again becomes its owner"
@@ -36,6 +37,8 @@ def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Ident
     user = None if owner is None else state.users.get(owner.user_id)
     if owner is None or user is None:
         raise AuthenticationFailed(f"the stack's owner was deleted; {TAKE_OVER}")
+    if lapse := explain_lapse(state, user.id, now_s):
+        raise AuthenticationFailed(f"{lapse}; {TAKE_OVER}")
     key = state.api_keys.get(owner.key_id)
     keys = () if key is None else tuple(trace_lineage(state.api_keys, key))
     if owner.key_id and (not keys or keys[-1].parent_id):

@@ -16,6 +16,7 @@ from consensus.model.alert_receiver import AlertReceiver, Silence
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.job import JobSpec
+from consensus.model.login_provider import LoginProvider
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.node_pool import NodePool
 from consensus.model.pipeline import PipelineSpec
@@ -225,6 +226,13 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     CloudProvider: {"name": "aws", "provider_type": "aws", "region": "eu-central-1", "secret": "aws-key"},
     AlertReceiver: {"name": "ops", "min_severity": "warning", "webhook": {"url": "https://example.com/alerts"}},
     Silence: {"name": "maintenance", "subject": "node-3", "until": "2027-06-30T18:00:00Z", "reason": "new disks"},
+    LoginProvider: {
+        "name": "company",
+        "issuer": "https://git.example.com",
+        "client_id": "hivemind",
+        "dashboard_url": "https://hive.example.com",
+        "mappings": [{"provider_group": "acme"}],
+    },
 }
 """Complete examples for types for which a generated value of each field would not make sense."""
 

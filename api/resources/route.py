@@ -15,8 +15,8 @@ from api.resources.listing import Listing
 from api.resources.subject import Subject
 from consensus.store.tables import NAMESPACED_TABLES
 
-PROVEN_OTHERWISE = ("/auth/login", "/cicd/webhooks/{hook_id}")
-"""Public routes that change something: a password or a signature in the request proves who asks."""
+PROVEN_OTHERWISE = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
+"""Public routes that change something: a password, a code or a signature in the request proves who asks."""
 C = TypeVar("C")
 """The argument of handlers, which is `api.dispatch.call.Call`.
 

@@ -35,6 +35,7 @@ upgrades.py          upgrades of all nodes
 health.py            health of the cluster, of containers and of nodes
 alerts.py            alerts; alert_receivers.py: who hears of them; silences.py: of which they do not
 auth.py              logins, API keys, and the key that signs tokens
+single_sign_on.py    logins at OpenID Connect providers; login_providers.py: these providers
 users.py             users; groups.py: groups; roles.py: custom roles
 audit.py             the audit log
 observability.py     exports to other systems; prometheus.py: what Prometheus finds here

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import math
 import secrets
 from typing import Annotated
 
@@ -137,7 +138,7 @@ async def login(call: Call) -> Response:
     return Response(start_session(call, user, tokens.PASSWORD))
 
 
-def start_session(call: Call, user: User, login: str) -> LoginAnswer:
+def start_session(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
     """Issue a token for an authenticated user, and note that in the audit log. `login` is as in `AuditNote`."""
     session_id = secrets.token_hex(16)
     call.services.journal.note(
@@ -154,7 +155,7 @@ def start_session(call: Call, user: User, login: str) -> LoginAnswer:
         key=call.deps.token_key(),
         token_id=session_id,
         now_s=call.now_s,
-        lifetime_s=call.deps.settings.token_lifetime_s,
+        lifetime_s=min(call.deps.settings.token_lifetime_s, longest_s),
         login=login,
     )
     return LoginAnswer(

@@ -35,6 +35,7 @@ from api.routes import (
     jobs,
     join_tokens,
     kept_copies,
+    login_providers,
     manifests,
     namespaces,
     network_policies,
@@ -51,6 +52,7 @@ from api.routes import (
     security_policies,
     services,
     silences,
+    single_sign_on,
     stacks,
     tenants,
     upgrades,
@@ -118,6 +120,8 @@ MODULES = (
     users,
     groups,
     roles,
+    login_providers,
+    single_sign_on,
     audit,
 )
 """Add a new noun here. REST, GraphQL, the clients and the CLI then include it."""

@@ -23,6 +23,7 @@ from consensus.apply.user import find_keys, plan_password_change
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
+from consensus.queries.provider_users import explain_lapse
 from consensus.store.state import State
 
 _UPDATE = Need(Access.ADMIN, "users:update")
@@ -55,21 +56,31 @@ class RoleBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class UserItem(Struct, frozen=True, kw_only=True):
-    """A user."""
+    """A user.
+
+    Attributes:
+        issuer: of the login provider at which the user logs in; null for a user with a password.
+        lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+    """
 
     id: str
     username: str
     role: str
     groups: list[str]
+    issuer: str | None
+    lapse: str | None
     created_at: str
 
 
-def user_item(state: State, user: User) -> UserItem:
+def user_item(state: State, user: User, now_s: float) -> UserItem:
+    account = state.provider_users.get(user.id)
     return UserItem(
         id=user.id,
         username=user.username,
         role=user.role,
         groups=sorted(group.name for group in state.groups.values() if user.id in group.members),
+        issuer=None if account is None else account.issuer,
+        lapse=explain_lapse(state, user.id, now_s) or None,
         created_at=format_utc(user.created_at_s),
     )
 
@@ -84,7 +95,7 @@ USER = Noun(
     permission="users:read",
     table="users",
     order=lambda state: sorted(state.users, key=lambda i: state.users[i].username),
-    item=lambda context, key: user_item(context.state, context.state.users[key]),
+    item=lambda context, key: user_item(context.state, context.state.users[key], context.now_s),
     listing=Listing("users", UserItem),
     access=Access.ADMIN,
 )

@@ -25,6 +25,7 @@ http_route.py      domains and paths of apps
 image_scan.py      results of image scans; image_update.py: new images of apps
 job.py             jobs; run.py: their runs
 join_token.py      join tokens
+login_provider.py  OpenID Connect providers, and the groups and tenants of their users
 move.py            moves of running replicas
 namespace.py       keeps objects of different namespaces apart
 naming.py          turns the names in a command into keys of rows
@@ -75,6 +76,7 @@ from consensus.apply import (
     image_update,
     job,
     join_token,
+    login_provider,
     move,
     naming,
     network_policy,
@@ -109,6 +111,10 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RotateJoinSecret: cluster.rotate_join_secret,
     commands.CreateJoinToken: join_token.create,
     commands.UseJoinToken: join_token.use,
+    commands.CreateLoginProvider: login_provider.create,
+    commands.UpdateLoginProvider: login_provider.update,
+    commands.DeleteLoginProvider: login_provider.delete,
+    commands.RecordProviderLogin: login_provider.record_login,
     commands.RotateTokenKey: cluster.rotate_token_key,
     commands.RotateMemberKey: cluster.rotate_member_key,
     commands.RaiseFeatureLevel: cluster.raise_feature_level,

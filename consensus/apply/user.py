@@ -11,6 +11,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
+from consensus.model.login_provider import ProviderUser
 from consensus.model.user import ApiKey, RevokedToken, Role, User, trace_lineage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.store.state import State
@@ -31,6 +32,8 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
     user = draft.state.users.get(command.user_id)
     if user is None:
         return not_found("user", command.user_id)
+    if command.password_hash and user.id in draft.state.provider_users:
+        return conflict(f"user {user.username!r} logs in at a provider, and has no password")
     role = command.role or user.role
     refusal = unknown_role(draft.state, [role]) if role else None
     if refusal is not None:
@@ -72,6 +75,12 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     for tenant in sorted(member_of, key=lambda tenant: tenant.id):
         draft.put_tenant(replace(tenant, members={i: role for i, role in tenant.members.items() if i != user.id}))
     draft.delete(User, user.id)
+    if user.id in draft.state.provider_users:
+        draft.delete(ProviderUser, user.id)
+    # A later user of the same name must not inherit the stacks.
+    for _, pipeline in sorted(draft.state.pipelines.items()):
+        if pipeline.owner is not None and pipeline.owner.user_id == user.id:
+            draft.put(replace(pipeline, owner=None))
     revoke_keys(draft, find_keys(draft.state, user.id))
     if draft.state.feature_level >= BOUND_CREDENTIALS:
         # A cloud machine that is starting has its token from the cluster: no user has seen it.
@@ -95,7 +104,9 @@ def has_uses_beyond(state: State, user: User, tenant_id: str) -> bool:
 
 
 def _is_last_admin(draft: Draft, user_id: str) -> bool:
-    return [u.id for u in draft.state.users.values() if u.role == Role.ADMIN] == [user_id]
+    """Only local admins count, so that one is left when a provider fails."""
+    admins = (user.id for user in draft.state.users.values() if user.role == Role.ADMIN)
+    return [each for each in admins if each not in draft.state.provider_users] == [user_id]
 
 
 def create_api_key(draft: Draft, command: CreateApiKey) -> AnyOutcome:

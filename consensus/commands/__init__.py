@@ -19,6 +19,7 @@ deployment.py      deployments
 image_scan.py      results of image scans; image_update.py: new images of apps
 job.py             jobs and their runs
 join_token.py      join tokens
+login_provider.py  OpenID Connect providers, and the logins of their users
 move.py            moves of running replicas
 network_policy.py  network policies
 node.py            nodes
@@ -124,6 +125,12 @@ from consensus.commands.job import (
     UpdateJob,
 )
 from consensus.commands.join_token import CreateJoinToken, DeleteJoinToken, UseJoinToken
+from consensus.commands.login_provider import (
+    CreateLoginProvider,
+    DeleteLoginProvider,
+    RecordProviderLogin,
+    UpdateLoginProvider,
+)
 from consensus.commands.move import CancelMove, MoveTask
 from consensus.commands.network_policy import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy
 from consensus.commands.node import (
@@ -231,6 +238,10 @@ AnyCommand = (
     | CreateJoinToken
     | DeleteJoinToken
     | UseJoinToken
+    | CreateLoginProvider
+    | UpdateLoginProvider
+    | DeleteLoginProvider
+    | RecordProviderLogin
     | RotateTokenKey
     | RotateMemberKey
     | RaiseFeatureLevel

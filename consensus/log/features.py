@@ -57,6 +57,7 @@ from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, D
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.join_token import UseJoinToken
+from consensus.commands.login_provider import RecordProviderLogin
 from consensus.commands.node import EvacuateNode, ReportConditions, ReportDevices, ReportFacts, ReportPaths, ReportPorts
 from consensus.commands.node_pool import ReportNodePool
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay
@@ -293,6 +294,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     DelayHandover: 4,
     FinishFailover: 4,
     ReportPool: 4,
+    RecordProviderLogin: 4,
     AssignAddress: 4,
     RecordImageCheck: 4,
     DeployNewImages: 4,

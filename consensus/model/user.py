@@ -20,7 +20,7 @@ class User(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A user.
 
     Attributes:
-        password_hash: argon2id in PHC format.
+        password_hash: argon2id in PHC format; "" for a user of a login provider, who may also have no role.
         role: one of `Role`, or the name of a custom role.
         tenant: the tenant whose owner manages the account; such a user may have no role, "".
         credentials_version: grows with each change of password or role. Tokens of other versions are invalid. It

@@ -26,6 +26,7 @@ node_addresses.py   which addresses lead to a node of the cluster or to its link
 devices.py          which devices of a node are in use
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
 progress.py         the progress of a deployment
+provider_users.py   the users who log in at an OpenID Connect provider
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one
 sealed.py           where the replicated state has values that the member key seals
 stop_order.py       the order in which apps that are stopped or deleted together end

@@ -118,6 +118,7 @@ def list_further_users(state: State, secret: str) -> list[str]:
     references = {
         **{f"alert receiver {name}": row.secret for name, row in sorted(state.alert_receivers.items())},
         **{f"cloud provider {name}": row.secret for name, row in sorted(state.cloud_providers.items())},
+        **{f"login provider {name}": row.secret for name, row in sorted(state.login_providers.items())},
         "the export of traces": section_of(state.settings, TracingSettings).secret,
         "the export of logs": section_of(state.settings, LoggingSettings).secret,
     }

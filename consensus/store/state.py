@@ -35,6 +35,7 @@ from consensus.model.image_update import ImageCheck
 from consensus.model.isolation import Isolation
 from consensus.model.job import Job
 from consensus.model.join_token import JoinToken
+from consensus.model.login_provider import LoginProvider, ProviderUser
 from consensus.model.move import Move
 from consensus.model.namespace import short
 from consensus.model.network_policy import NetworkPolicy, Selector
@@ -185,6 +186,8 @@ class State(Struct, frozen=True, kw_only=True):
     volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
     mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
     storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
+    login_providers: Annotated[Map[str, LoginProvider], Table(key="name", level=4)] = Map()
+    provider_users: Annotated[Map[str, ProviderUser], Table(key="user_id", level=4)] = Map()
     reboots: Annotated[Map[str, RebootRun], Table(key="id", level=4)] = Map()
     addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
     image_checks: Annotated[Map[str, ImageCheck], Table(key="app", level=4)] = Map()

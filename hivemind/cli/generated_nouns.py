@@ -72,4 +72,13 @@ PLAIN_NOUNS = (
         key="providers",
         columns={"NAME": "name", "TYPE": "provider_type", "REGION": "region", "SECRET": "secret", "PROJECT": "project"},
     ),
+    PlainNoun(
+        command="login-provider",
+        about="Let people log in with their accounts at an OpenID Connect provider.",
+        one="a login provider",
+        many="login providers",
+        path="/login-providers",
+        key="login_providers",
+        columns={"NAME": "name", "ISSUER": "issuer", "CLIENT": "client_id", "MAPPINGS": "mappings.count"},
+    ),
 )

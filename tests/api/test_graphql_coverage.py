@@ -116,6 +116,7 @@ WITHOUT = {
     "GET /cluster/keys": ON_DEMAND,
     "GET /cluster/upgrade": ON_DEMAND,
     "GET /auth/me": "it describes the credentials of a request, not the cluster",
+    "GET /auth/sso": "the login page reads it without credentials",
     "GET /health/container/{container_id}": ON_DEMAND + "; Container.health has the current status",
     "GET /health/node/{node_id}": ON_DEMAND + "; Node has the current status and load",
     "GET /volumes/{volume_name}/usage": ON_DEMAND,

@@ -47,6 +47,13 @@ PIPELINE = {
     "webhook_url": "https://chat.test",
     "status_config": {"type": "github", "secret": NAMED},
 }
+LOGIN_PROVIDER = {
+    "name": "it",
+    "issuer": "https://id.test",
+    "client_id": "id",
+    "secret": NAMED,
+    "dashboard_url": "https://hive.test",
+}
 PROVIDER = {"name": "it", "provider_type": "hetzner", "region": "fsn1", "secret": NAMED}
 RECEIVERS = {
     "webhook": {"url": "https://chat.test", "secret": NAMED},
@@ -100,6 +107,7 @@ PLANTED: list[tuple[str, Any]] = [
     *(("POST /alert-receivers", {"name": kind, kind: target}) for kind, target in RECEIVERS.items()),
     ("POST /cloud/providers", PROVIDER),
     ("PUT /cloud/providers/it", PROVIDER),
+    ("POST /login-providers", LOGIN_PROVIDER),
     ("POST /observability/tracing/configure", {"endpoint": "https://traces.test", "secret": NAMED}),
     ("POST /observability/logging/configure", {"endpoint": "https://logs.test", "secret": NAMED}),
     ("POST /certificates", {"name": "it", **CERTIFICATE}),
@@ -131,6 +139,10 @@ CARELESS: list[tuple[str, Any]] = [
     ("PUT /cloud/providers/it", {**PROVIDER, "endpoint": URL}),
     *((f"POST /observability/{kind}/configure", {"endpoint": URL}) for kind in ("tracing", "logging")),
     ("PUT /config/domains.dns_hook", {"value": URL}),
+    *(
+        ("POST /login-providers", {**LOGIN_PROVIDER, "name": "new", "issuer": "https://new.test", name: URL})
+        for name in ("issuer", "dashboard_url")
+    ),
     ("POST /backup-schedules", {**SCHEDULE, "name": "new", "target": {**S3, "endpoint": URL}}),
     *(
         ("POST /cicd/pipelines", {**PIPELINE, "name": name.replace("_", "-"), name: URL})
@@ -148,6 +160,7 @@ CARELESS: list[tuple[str, Any]] = [
     ("POST /certificates", {"name": "joined", **CERTIFICATE, "certificate": PEM.pem + PEM.key_pem()}),
     ("POST /images/check-login", {"host": "registry.test", "username": "ann", "password": SECRET}),
     ("POST /cluster/keys", {"key": SECRET}),
+    ("POST /auth/sso/finish", {"provider": "it", "flow": SECRET, "code": SECRET, "state": "state"}),
     ("POST /auth/login", {"username": "it", "password": f"{SECRET}-wrong"}),
     ("POST /graphql", {"query": "{ __typename }", "variables": {"unused": SECRET}, "extensions": {"a": SECRET}}),
 ]

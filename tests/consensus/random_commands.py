@@ -21,6 +21,7 @@ from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.join_token import JoinToken
+from consensus.model.login_provider import GroupMapping, LoginProvider
 from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.node import NodeStatus, Taint
@@ -297,6 +298,14 @@ def _some_pipeline_run(rng: random.Random, state: State) -> str:
     return rng.choice(sorted(state.pipeline_runs) or ["none"])
 
 
+def _login_provider(rng: random.Random, state: State) -> LoginProvider:
+    places = {"group": min(state.groups, default=""), "tenant": min(state.tenants, default="")}
+    mappings = [GroupMapping(provider_group=rng.choice("ab*"), **places)]
+    return LoginProvider(
+        name="p", issuer="https://id.example", client_id="c", dashboard_url="https://hive.example", mappings=mappings
+    )
+
+
 def _silence(rng: random.Random) -> Silence:
     return Silence(name=rng.choice("abcd"), subject="web", until=rng.choice(["1970-01-01T00:20:00Z", "2999-01-01"]))
 
@@ -356,6 +365,18 @@ _SELDOM: list[_Maker] = [
         AlertReceiver(name=rng.choice("rs"), webhook=WebhookTarget(url="https://hooks.example"))
     ),
     lambda rng, _: c.DeleteAlertReceiver(rng.choice("rs")),
+    lambda rng, state: c.CreateLoginProvider(_login_provider(rng, state)),
+    lambda rng, state: c.UpdateLoginProvider(_login_provider(rng, state)),
+    lambda rng, _: c.DeleteLoginProvider(rng.choice("pq")),
+    lambda rng, _: c.RecordProviderLogin(
+        issuer="https://id.example",
+        subject=rng.choice("12"),
+        name="ann",
+        provider_groups=(rng.choice("abc"),),
+        credentials_version=7,
+        flow_id=str(rng.randrange(100)),
+        flow_expires_at_s=2e9,
+    ),
     lambda rng, _: c.RecordSentAlerts(rng.choice("rs"), [_alert(rng), _alert(rng)], [rng.choice("ab")]),
     lambda rng, _: c.CreateSilence(_silence(rng)),
     lambda rng, _: c.DeleteSilence(rng.choice("abcd")),

@@ -33,6 +33,8 @@ EXCLUDED_PATHS = (
     "/alert-receivers",  # nodes would send to generated addresses
     "/alert-receivers/{receiver_name}",
     "/alert-receivers/{receiver_name}/test",
+    "/login-providers",
+    "/login-providers/{provider_name}",
     "/cloud/providers",
     "/cloud/providers/{provider_name}",
     "/observability/tracing/configure",

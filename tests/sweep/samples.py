@@ -103,6 +103,7 @@ class Samples:
             "LabelExpression": ({"key": "tier", "operator": "In", "values": ["x"]},),
             "Taint": ({"key": "slow", "effect": "PreferNoSchedule"},),
             "Permission": ({"verb": "read", "resource": "apps"},),
+            "GroupMapping": ({"provider_group": "ops"},),
             "VulnerabilityException": ({"id": "CVE-2023-1"},),
             "StepSecret": ({"name": "login", "env": "LOGIN"}, {"name": "login", "target": "/login"}),
             "PipelineStep": ({"name": "lint", "image": IMAGE, "command": "true"},),

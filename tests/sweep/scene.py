@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 import httpx2
 
+from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
 from tests.support.waiting import wait_until
 from tests.sweep.daemon import PATIENCE_S, Daemon
 from tests.sweep.samples import SERVER, Samples
@@ -80,6 +81,8 @@ class Scene:
         make("POST", "/priority-classes", {"name": "low", "value": 0})
         make("POST", "/cloud/providers", self.provider("cloud"))
         make("POST", "/helm/repositories", {"name": "charts", "url": http})
+        make("POST", "/security/secrets/create", {"name": "client", "value": CLIENT_SECRET})
+        make("POST", "/login-providers", self.describe_login_provider("company", self.stand_ins.openid.url))
         make("POST", "/alert-receivers", {"name": "hook", "webhook": {"url": f"{http}/alerts"}})
         make(
             "POST", "/alert-receivers", {"name": "mail", **Samples(self.stand_ins).around("AlertReceiver", "email", {})}
@@ -93,6 +96,10 @@ class Scene:
         self.wait_for_bystander()
         self._standing.clear()
         self.keep(self.objects())
+
+    def describe_login_provider(self, name: str, issuer: str) -> dict[str, Any]:
+        client = {"client_id": CLIENT_ID, "secret": "client", "dashboard_url": "https://hive.test"}
+        return {"name": name, "issuer": issuer, **client, "mappings": [{"provider_group": "ops"}]}
 
     def provider(self, name: str) -> dict[str, Any]:
         account = {"provider_type": "hetzner", "region": "fsn1", "secret": "token"}

@@ -18,6 +18,7 @@ from pathlib import Path
 from tests.hivemind.cloud.servers import served
 from tests.hivemind.cloud.test_hetzner import Servers
 from tests.support.git_server import GitServer
+from tests.support.openid_provider import OpenIdProvider, run_provider
 from tests.support.smtp_server import SmtpServer
 from tests.sweep.sealed_host import IMAGE
 
@@ -66,6 +67,7 @@ class StandIns:
     syslog: str
     certificate: Path
     asked: Counter[str]
+    openid: OpenIdProvider
 
 
 @contextmanager
@@ -79,6 +81,7 @@ def stand_ins(folder: Path) -> Iterator[StandIns]:
         with (
             SmtpServer(context, LOGIN) as smtp,
             served(Servers(), "127.0.0.1") as cloud,
+            run_provider() as openid,
             socket.socket(type=socket.SOCK_DGRAM) as syslog,
         ):
             syslog.bind(("127.0.0.1", 0))
@@ -91,6 +94,7 @@ def stand_ins(folder: Path) -> Iterator[StandIns]:
                 syslog=f"syslog://127.0.0.1:{syslog.getsockname()[1]}",
                 certificate=git.certificate,
                 asked=asked,
+                openid=openid,
             )
         http.shutdown()
 

@@ -631,6 +631,14 @@ def _access(scene: Scene) -> dict[str, Any]:
         make("POST", "/users", user(name))
         return Write(user(name))
 
+    def login_provider(name: str) -> dict[str, Any]:
+        return scene.describe_login_provider(name, f"{scene.stand_ins.openid.url}/{name}")
+
+    def sign_on(name: str) -> Write:
+        flow = make("POST", "/auth/sso/start", {"provider": "company"})
+        answer = scene.stand_ins.openid.authorise(flow["authorization_url"])
+        return Write({"provider": "company", "flow": flow["flow"], **answer})
+
     def logout(name: str) -> Write:
         token = make("POST", "/auth/login", {"username": "admin", "password": PASSWORD})["token"]
         return Write(headers={"Authorization": f"Bearer {token}"})
@@ -660,6 +668,9 @@ def _access(scene: Scene) -> dict[str, Any]:
         **_noun(scene, "/groups", "group_name", lambda name: {"name": name, **members}, change=lambda _: members),
         **_noun(scene, "/roles", "role_name", lambda name: {"name": name, **permissions}, change=lambda _: permissions),
         "POST /auth/login": login,
+        **_noun(scene, "/login-providers", "provider_name", login_provider),
+        "POST /auth/sso/start": lambda name: Write({"provider": "company"}),
+        "POST /auth/sso/finish": sign_on,
         "POST /auth/logout": logout,
         "POST /auth/api-keys": lambda name: Write({"name": name}),
         "DELETE /auth/api-keys/{key_id}": key,

@@ -10,6 +10,7 @@ from hivemind.client._sync.operations import SyncOperations, given
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.models import Page, Scalar
+from hivemind.client.specs import Spec
 
 
 class SyncAccessMethods(SyncOperations):
@@ -117,6 +118,42 @@ class SyncAccessMethods(SyncOperations):
     def delete_role(self, name: str) -> models.Done:
         """Delete a role that is not built in."""
         return typed(self.delete(f"/roles/{path_part(name)}"), models.Done)
+
+    def login_providers(self, **query: Scalar) -> Page[models.LoginProvider]:
+        """List the login providers."""
+        return self.list_of("/login-providers", "login_providers", models.LoginProvider, query)
+
+    def create_login_provider(self, login_provider: Spec) -> models.Done:
+        """Create a login provider."""
+        return typed(self.post("/login-providers", login_provider), models.Done)
+
+    def login_provider(self, name: str) -> models.LoginProvider:
+        """Get a login provider."""
+        return typed(self.get(f"/login-providers/{path_part(name)}"), models.LoginProvider)
+
+    def update_login_provider(self, name: str, login_provider: Spec) -> models.Done:
+        """Replace a login provider."""
+        return typed(self.put(f"/login-providers/{path_part(name)}", login_provider), models.Done)
+
+    def delete_login_provider(self, name: str) -> models.Done:
+        """Delete a login provider."""
+        return typed(self.delete(f"/login-providers/{path_part(name)}"), models.Done)
+
+    def sign_on_choices(self) -> models.SignOnChoices:
+        """List the providers at which people can log in."""
+        return typed(self.get("/auth/sso"), models.SignOnChoices)
+
+    def start_sign_on(self, provider: str, *, terminal_port: int | None = None) -> models.SignOnFlow:
+        """Begin a login at a provider."""
+        body = given({"provider": provider, "terminal_port": terminal_port})
+        return typed(self.post("/auth/sso/start", body), models.SignOnFlow)
+
+    def finish_sign_on(
+        self, provider: str, flow: str, code: str, state: str, *, iss: str | None = None
+    ) -> models.Login:
+        """Finish a login at a provider, which creates the user or updates their groups and tenants."""
+        body = given({"provider": provider, "flow": flow, "code": code, "state": state, "iss": iss})
+        return typed(self.post("/auth/sso/finish", body), models.Login)
 
     def audit(self, **query: Scalar) -> Page[models.AuditRecord]:
         """List the audit log."""

@@ -21,6 +21,7 @@ history        history
 images         images
 jobs           jobs and their runs
 join_tokens    join tokens
+logins         logins
 manifests      manifests
 namespaces     namespaces
 nodes          nodes, services, volumes, network policies, and the health of all
@@ -169,6 +170,12 @@ from hivemind.client.models.join_tokens import (
     CreatedJoinToken,
     JoinToken,
     RotatedJoinToken,
+)
+from hivemind.client.models.logins import (
+    LoginProvider,
+    SignOnChoice,
+    SignOnChoices,
+    SignOnFlow,
 )
 from hivemind.client.models.manifests import (
     Manifests,
@@ -368,6 +375,7 @@ __all__ = [
     "Logging",
     "LoggingExport",
     "Login",
+    "LoginProvider",
     "Manifests",
     "Metrics",
     "MetricsExport",
@@ -435,6 +443,9 @@ __all__ = [
     "Service",
     "Setting",
     "Severities",
+    "SignOnChoice",
+    "SignOnChoices",
+    "SignOnFlow",
     "Silence",
     "SshKey",
     "Stack",

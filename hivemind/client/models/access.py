@@ -167,13 +167,20 @@ class ApiKey(Struct, frozen=True, kw_only=True):
 
 
 class User(Struct, frozen=True, kw_only=True):
-    """A user."""
+    """A user.
+
+    Attributes:
+        issuer: of the login provider at which the user logs in; null for a user with a password.
+        lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+    """
 
     id: str
     username: str
     created_at: datetime
     role: str = ""
     groups: list[str] = field(default_factory=list)
+    issuer: str | None = None
+    lapse: str | None = None
 
 
 class Group(Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ import { Dialog, Notes } from "./parts/dialog.js";
 import { Finder } from "./parts/finder.js";
 import { Icon } from "./parts/icon.js";
 import { Login } from "./parts/login.js";
+import { SignOn } from "./parts/single-sign-on.js";
 import { Empty, Loading } from "./parts/state.js";
 import { SECTIONS } from "./pages.js";
 import { chosenTheme, nextTheme } from "./theme.js";
@@ -151,4 +152,7 @@ function Frame() {
 
 const App = () => (useStore(token) === null ? html`<main class="alone"><${Login} /></main>` : html`<${Frame} />`);
 
-render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
+/** A provider's login begins and ends with the load of a page. */
+const [first, provider = ""] = place.value.path;
+
+render(first === "sso" ? html`<main class="alone"><${SignOn} provider=${provider} /></main>` : html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

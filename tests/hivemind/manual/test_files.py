@@ -35,6 +35,8 @@ def command_of(content: Mapping[str, Any]) -> tuple[str, ...]:
             return ("alert-receiver", "create", "-f")
         case keys if "provider_type" in keys:
             return ("cloud-provider", "create", "-f")
+        case keys if "issuer" in keys:
+            return ("login-provider", "create", "-f")
         case keys if "until" in keys:
             return ("silence", "create", "-f")
         case keys if "schedule" in keys:
@@ -61,6 +63,9 @@ async def test_a_file(block: Block, hivemind: Hivemind, tmp_path: Path) -> None:
     value.write_text("value")
     for kind, name in used(documents):
         await hivemind(kind, "create", name, str(value))
+    for mapping in documents[0].get("mappings", ()):
+        for kind in {"group", "tenant"} & set(mapping):
+            await hivemind(kind, "create", mapping[kind])
     result = await hivemind(*command, str(file))
     assert result.exit_code == 0, result.output
 
@@ -68,7 +73,7 @@ async def test_a_file(block: Block, hivemind: Hivemind, tmp_path: Path) -> None:
 def used(content: Any) -> Iterator[tuple[str, str]]:
     """The secrets and config files that an app, a receiver of alerts or the steps of a pipeline use."""
     for document in (part for whole in content for part in (whole, *whole.get("steps", ()))):
-        if "provider_type" in document:
+        if "provider_type" in document or "issuer" in document:
             yield "secret", document["secret"]
         for route in document.get("routes", ()):
             if "basic_auth" in route:

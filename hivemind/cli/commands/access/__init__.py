@@ -6,6 +6,7 @@ group.py      ``hivemind group …``
 login.py      ``hivemind login`` and ``logout``
 namespace.py  ``hivemind namespace …``
 role.py       ``hivemind role …``
+single_sign_on.py  ``hivemind login --sso``
 tenant.py     ``hivemind tenant …``
 user.py       ``hivemind user …``
 """

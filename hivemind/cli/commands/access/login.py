@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from functools import partial
+from typing import Any
 
 import click
+from click.core import ParameterSource
 from msgspec.structs import replace
 
 from hivemind.cli.connection import saved_contexts as contexts
@@ -27,6 +29,9 @@ from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
     envvar=FINGERPRINT_VARIABLE,
     help="Accept only the cluster with this CA; `hivemind admin ca --fingerprint` on a node prints it.",
 )
+@click.option("--sso", is_flag=True, help="Log in at the cluster's OpenID Connect provider, in a browser.")
+@click.option("--provider", help="The provider for --sso, if the cluster has several.")
+@click.option("--no-browser", is_flag=True, help="For --sso: print an address, and ask for the code that it leads to.")
 @password_stdin_option
 @partial(pass_session, with_context=False)
 def login(
@@ -37,6 +42,9 @@ def login(
     password_stdin: bool,
     name: str | None,
     ca_fingerprint: str | None,
+    sso: bool,
+    provider: str | None,
+    no_browser: bool,
 ) -> None:
     """Log in, and save the server and the token for all commands. `hivemind context` changes between clusters.
 
@@ -48,13 +56,29 @@ def login(
             f"expected no argument: `hivemind registry login {registry}` is for image registries, and `hivemind login"
             " --server URL` for clusters"
         )
+    sso = sso or no_browser or provider is not None
+    source = click.get_current_context().get_parameter_source
+    if sso and (password_stdin or ParameterSource.COMMANDLINE in (source("username"), source("password"))):
+        raise click.UsageError("--sso: expected no user name and no password; the provider asks for them")
     if password_stdin:
         password = read_password()
     link = _choose_link(session, ca_fingerprint)
+    if sso:
+        # Imported here, because its HTTP server would slow down `whoami` and `logout`.
+        from hivemind.cli.commands.access.single_sign_on import can_open_browser, sign_on
+
+        has_browser = not no_browser and can_open_browser()
+        _save(session, link, name, sign_on(replace(session, given_link=link), provider, has_browser=has_browser))
+        return
     secret = password or ask_password("Password")
     body = {"username": username, "password": secret}
 
     data = replace(session, given_link=link).ask(lambda client: client.post("/auth/login", body), anonymous=True)
+    _save(session, link, name, data)
+
+
+def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) -> None:
+    """Save the answer to a login as the context `name`."""
     # Nodes of older versions name no other nodes.
     contexts.log_in(name, session.server, data["token"], link.ca, data.get("servers", ()) if link.ca else ())
     click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")

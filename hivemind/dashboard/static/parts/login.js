@@ -4,6 +4,7 @@ import { apiUrl } from "../core/connection.js";
 import { html, useState } from "../core/html.js";
 import { greeting, setToken } from "../core/session.js";
 import { Field } from "./form.js";
+import { SignOnLinks } from "./single-sign-on.js";
 
 /** The address of this page with TLS, if its password would cross a network in clear text. */
 function secureAddress() {
@@ -45,6 +46,7 @@ export function Login({ again = false }) {
       more=${{ name: "password", autocomplete: "current-password", autofocus: Boolean(username) }} />
     ${refusal && html`<p class="problem" role="alert">${refusal}</p>`}
     <button type="submit" class="button primary" disabled=${busy}>Log in</button>
+    <${SignOnLinks} again=${again} />
     ${!again &&
     html`<details>
       <summary>First login?</summary>

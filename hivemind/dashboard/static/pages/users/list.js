@@ -17,6 +17,7 @@ const COLUMNS = [
   { title: "User", value: (user) => user.username },
   { title: "Role", value: (user) => user.role },
   { title: "Groups", value: (user) => user.groups?.join(", ") },
+  { title: "Login", value: (user) => user.lapse ?? user.issuer ?? "password" },
   since("Created", "created_at"),
   actions((user) => html`<${RowActions} user=${user} />`),
 ];
@@ -40,7 +41,8 @@ function RowActions({ user }) {
     <${Action} needs="PUT /users/{user_id}/role" label="Role" title=${`Role of ${user.username}`} command=${["user", "role", user.id, role]} opened=${() => setRole(user.role)} run=${() => put(`${path}/role`, { role })} done=${`${user.username} has the role ${role}`}>
       <${Field} label="Role" type="choice" options=${roles} value=${role} set=${setRole} />
     <//>
-    <${Action} needs="PUT /users/{user_id}/password" label="Password" title=${`New password for ${user.username}`} command=${["user", "password", user.id, ...(own ? ["--own"] : []), ...(keepKeys ? ["--keep-api-keys"] : [])]}
+    ${!user.issuer &&
+    html`<${Action} needs="PUT /users/{user_id}/password" label="Password" title=${`New password for ${user.username}`} command=${["user", "password", user.id, ...(own ? ["--own"] : []), ...(keepKeys ? ["--keep-api-keys"] : [])]}
       opened=${() => {
         setPassword("");
         setCurrent("");
@@ -50,7 +52,7 @@ function RowActions({ user }) {
       ${own && html`<${Field} label="Current password" value=${current} set=${setCurrent} ...${secret("current-password")} />`}
       <${Field} label="New password" value=${password} set=${setPassword} ...${secret("new-password")} />
       <${Check} label="Keep the API keys" value=${keepKeys} set=${setKeepKeys} hint="Otherwise they are revoked, like the user's sessions." />
-    <//>
+    <//>`}
     ${!own &&
     html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="The user's sessions and API keys are revoked immediately." command=${["user", "delete", user.id]} path=${path} />`}
   `;

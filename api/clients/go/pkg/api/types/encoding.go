@@ -1117,3 +1117,27 @@ func (p Permission) MarshalJSON() ([]byte, error) {
 	type plain Permission
 	return marshal(plain(p), p.rest)
 }
+
+// UnmarshalJSON keeps the fields that LoginProvider lacks.
+func (l *LoginProvider) UnmarshalJSON(data []byte) error {
+	type plain LoginProvider
+	return unmarshal(data, (*plain)(l), &l.rest)
+}
+
+// MarshalJSON adds the fields that LoginProvider lacks.
+func (l LoginProvider) MarshalJSON() ([]byte, error) {
+	type plain LoginProvider
+	return marshal(plain(l), l.rest)
+}
+
+// UnmarshalJSON keeps the fields that GroupMapping lacks.
+func (g *GroupMapping) UnmarshalJSON(data []byte) error {
+	type plain GroupMapping
+	return unmarshal(data, (*plain)(g), &g.rest)
+}
+
+// MarshalJSON adds the fields that GroupMapping lacks.
+func (g GroupMapping) MarshalJSON() ([]byte, error) {
+	type plain GroupMapping
+	return marshal(plain(g), g.rest)
+}

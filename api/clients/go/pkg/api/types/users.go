@@ -6,10 +6,14 @@ import "time"
 
 // User is a user.
 type User struct {
-	ID        string    `json:"id"`
-	Username  string    `json:"username"`
-	Role      string    `json:"role"`
-	Groups    *[]string `json:"groups"`
+	ID       string    `json:"id"`
+	Username string    `json:"username"`
+	Role     string    `json:"role"`
+	Groups   *[]string `json:"groups"`
+	// Issuer: of the login provider at which the user logs in; null for a user with a password.
+	Issuer string `json:"issuer"`
+	// Lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+	Lapse     string    `json:"lapse"`
 	CreatedAt time.Time `json:"created_at"`
 }
 

@@ -1,0 +1,82 @@
+"""A login under way. No node stores it: the client that began it keeps it sealed, and returns it with the code."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import secrets
+from collections.abc import Sequence
+from contextlib import suppress
+from urllib.parse import quote, urlencode
+
+import msgspec
+from msgspec import Struct
+from nacl.exceptions import CryptoError
+from nacl.secret import SecretBox
+
+from api.http.errors import AuthenticationFailed
+from consensus.model.login_provider import LoginProvider
+
+LIFETIME_S = 600.0
+
+
+class Flow(Struct, frozen=True, kw_only=True):
+    """The secrets of one login.
+
+    Attributes:
+        state: ``browser.RANDOM``, or ``terminal-PORT.RANDOM``, by which the dashboard knows where the code must go.
+        verifier: of PKCE (RFC 7636).
+    """
+
+    issuer: str
+    state: str
+    nonce: str
+    verifier: str
+    expires_at_s: float
+
+
+def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -> Flow:
+    client = "browser" if terminal_port is None else f"terminal-{terminal_port}"
+    return Flow(
+        issuer=provider.issuer,
+        state=f"{client}.{secrets.token_urlsafe(18)}",
+        nonce=secrets.token_urlsafe(18),
+        verifier=secrets.token_urlsafe(32),
+        expires_at_s=now_s + LIFETIME_S,
+    )
+
+
+def format_authorization_url(endpoint: str, provider: LoginProvider, flow: Flow) -> str:
+    """Return the address at which the person logs in. `endpoint` may have a query of its own."""
+    challenge = base64.urlsafe_b64encode(hashlib.sha256(flow.verifier.encode()).digest()).rstrip(b"=")
+    query = {
+        "response_type": "code",
+        "client_id": provider.client_id,
+        "redirect_uri": provider.redirect_url,
+        "scope": " ".join(dict.fromkeys(("openid", *provider.scopes))),
+        "state": flow.state,
+        "nonce": flow.nonce,
+        "code_challenge": challenge.decode(),
+        "code_challenge_method": "S256",
+    }
+    return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
+
+
+def seal(flow: Flow, token_key: bytes) -> str:
+    return base64.urlsafe_b64encode(_make_box(token_key).encrypt(msgspec.json.encode(flow))).decode()
+
+
+def unseal(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> Flow:
+    """Return the flow. Raises AuthenticationFailed if none of `token_keys` has sealed it, or if it has expired."""
+    for key in token_keys:
+        with suppress(CryptoError, ValueError):
+            flow = msgspec.json.decode(_make_box(key).decrypt(base64.urlsafe_b64decode(sealed)), type=Flow)
+            if flow.expires_at_s <= now_s:
+                raise AuthenticationFailed(f"the login took more than {LIFETIME_S / 60:g} minutes; begin a new one")
+            return flow
+    raise AuthenticationFailed("flow: expected the value with which this cluster has begun the login")
+
+
+def _make_box(token_key: bytes) -> SecretBox:
+    return SecretBox(hmac.digest(token_key, b"single sign-on flow", hashlib.sha256))

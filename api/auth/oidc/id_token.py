@@ -1,0 +1,126 @@
+"""Validates ID tokens (OpenID Connect Core 1.0, section 3.1.3.7), and reads their claims. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+import jwt
+
+from api.http.errors import AuthenticationFailed
+from consensus.model.login_provider import LoginProvider
+
+Claims = Mapping[str, Any]
+CLOCK_SKEW_S = 60
+_ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
+"""Only signatures by the provider's private key."""
+_MAX_SUBJECT_LENGTH = 255
+
+
+def validate(
+    token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvider, *, nonce: str, now_s: float
+) -> Claims:
+    """Return the claims of `token`. `keys`: the provider's JWK set. Raises AuthenticationFailed with the reason."""
+    try:
+        claims = _decode(token, keys, provider)
+    except jwt.InvalidIssuerError:
+        raise _refuse(f"its issuer is not {provider.issuer}") from None
+    except jwt.InvalidAudienceError:
+        raise _refuse("its audience is not this cluster's client_id") from None
+    except jwt.PyJWTError as error:
+        raise _refuse(str(error)[:200]) from None
+    has_other_audiences = isinstance(claims["aud"], list) and len(set(claims["aud"])) > 1
+    if claims.get("azp", None if has_other_audiences else provider.client_id) != provider.client_id:
+        raise _refuse("its authorized party (azp) is not this cluster's client_id")
+    if claims["nonce"] != nonce:
+        raise _refuse("its nonce belongs to another login")
+    subject = claims["sub"]
+    if not (isinstance(subject, str) and 0 < len(subject) <= _MAX_SUBJECT_LENGTH and subject.isprintable()):
+        raise _refuse(f"its subject is not a text of 1 to {_MAX_SUBJECT_LENGTH} characters")
+    _check_times(claims, now_s)
+    return claims
+
+
+def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvider) -> Claims:
+    header = jwt.get_unverified_header(token)
+    algorithm = header.get("alg")
+    if algorithm not in _ALGORITHMS:
+        raise _refuse(f"expected one of the algorithms {', '.join(_ALGORITHMS)}, got {str(algorithm)[:20]!r}")
+    for key in _load_keys(keys, header.get("kid"), algorithm):
+        with suppress(jwt.InvalidSignatureError):
+            claims: Claims = jwt.decode(
+                token,
+                key.key,
+                algorithms=[algorithm],
+                audience=provider.client_id,
+                # A list, because PyJWT 2.10.0 takes any part of a text for a match.
+                issuer=[provider.issuer],
+                # `_check_times` compares with the caller's clock.
+                options={
+                    "require": ["iss", "sub", "aud", "exp", "iat", "nonce"],
+                    "verify_exp": False,
+                    "verify_iat": False,
+                    "verify_nbf": False,
+                },
+            )
+            return claims
+    raise _refuse("none of the provider's present keys has signed it")
+
+
+def _load_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, algorithm: str) -> Iterator[jwt.PyJWK]:
+    """Yield the keys that may have made the signature. A set may also have keys of other kinds and uses."""
+    for key in keys:
+        if key_id in (None, key.get("kid")) and key.get("use", "sig") == "sig" and key.get("alg") in (None, algorithm):
+            try:
+                yield jwt.PyJWK(dict(key), algorithm)
+            except (jwt.PyJWTError, TypeError, ValueError):
+                continue
+
+
+def _check_times(claims: Claims, now_s: float) -> None:
+    expires_s, issued_s, begins_s = claims["exp"], claims["iat"], claims.get("nbf", 0)
+    if not all(isinstance(time_s, int | float) for time_s in (expires_s, issued_s, begins_s)):
+        raise _refuse("its times are not numbers")
+    if not now_s - CLOCK_SKEW_S < expires_s:
+        raise _refuse("it has expired; check the clocks of the provider and the nodes")
+    if not max(issued_s, begins_s) <= now_s + CLOCK_SKEW_S:
+        raise _refuse("it is not valid yet; check the clocks of the provider and the nodes")
+
+
+def _refuse(reason: str) -> AuthenticationFailed:
+    return AuthenticationFailed(f"the provider's ID token is refused: {reason}")
+
+
+def find_claim(claims: Claims, name: str) -> object:
+    """Return the claim `name`, or None. Unless a claim has the whole name, its dots lead into objects."""
+    if name in claims:
+        return claims[name]
+    value: object = claims
+    for part in name.split("."):
+        value = value.get(part) if isinstance(value, Mapping) else None
+    return value
+
+
+def read_groups(claims: Claims, name: str) -> frozenset[str]:
+    """Return the values of the claim `name`: a list, a single text, or the keys of an object.
+
+    Raises:
+        AuthenticationFailed: the provider has left the groups out for their number, as Microsoft Entra ID does.
+    """
+    value = find_claim(claims, name)
+    if value is None and find_claim(claims, f"_claim_names.{name}") is not None:
+        raise AuthenticationFailed(
+            "you have more groups than the provider puts in a token: have it send only the groups of this application"
+        )
+    # Many providers let people enter any address.
+    if name == "email" and claims.get("email_verified") is not True:
+        return frozenset()
+    values = value if isinstance(value, list | Mapping) else [value]
+    return frozenset(each for each in values if isinstance(each, str))
+
+
+def read_name(claims: Claims, name: str) -> str:
+    """Return what the person is called: the claim `name`, else their e-mail address, else the subject."""
+    values = (find_claim(claims, each) for each in (name, "email", "sub"))
+    return next(value for value in values if isinstance(value, str) and value and value.isprintable())

@@ -1,0 +1,45 @@
+"""The OpenID Connect providers at which people log in. The logins themselves are in single_sign_on.py."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.auth import grants
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
+from api.http.errors import translate_refusal
+from api.routes import delegation
+from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateLoginProvider
+from consensus.model.login_provider import LoginProvider
+from consensus.model.user import Role
+from consensus.outcomes import refuse_level
+from consensus.store.tables import get_row_table
+
+LOGIN_PROVIDER = replace(
+    declare_plain_noun(
+        LoginProvider,
+        about="Let people log in with their accounts at an OpenID Connect provider.",
+        columns={"NAME": "name", "ISSUER": "issuer", "CLIENT": "client_id", "MAPPINGS": "mappings.count"},
+    ),
+    access=Access.ADMIN,
+)
+
+
+async def _check(call: Call, provider: LoginProvider) -> None:
+    """Raises PermissionDenied, and Conflict during an upgrade."""
+    # A provider fills any group, and is sent any secret that it names.
+    delegation.authorise_grant(call, grants.of_roles(call.state, [Role.ADMIN]), what="a login provider")
+    if call.state.feature_level < (level := get_row_table(LoginProvider).level):
+        raise translate_refusal(refuse_level(call.state.feature_level, level))
+
+
+ROUTES = make_plain_routes(
+    LOGIN_PROVIDER,
+    CreateLoginProvider,
+    UpdateLoginProvider,
+    DeleteLoginProvider,
+    changes=Access.ADMIN,
+    check=_check,
+)
+NOUNS = (LOGIN_PROVIDER,)

@@ -1,0 +1,200 @@
+"""Logins at an OpenID Connect provider, for the dashboard and for terminals. Any node takes either step."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.auth.access import Access
+from api.auth.oidc import flow as flows
+from api.auth.oidc import id_token
+from api.auth.oidc.provider import Providers
+from api.dispatch.call import Call
+from api.http.errors import ApiError, AuthenticationFailed, NotFound, PermissionDenied, Unavailable, translate_refusal
+from api.http.responses import Response
+from api.resources.route import Route
+from api.routes.auth import LoginAnswer, start_session
+from consensus.commands import RecordProviderLogin
+from consensus.model.login_provider import LoginProvider
+from consensus.model.quantity import duration_s
+from consensus.model.user import User
+from consensus.outcomes import Refusal
+from consensus.queries.provider_users import find_account
+
+_Text = Annotated[str, Meta(max_length=16384)]
+_GROUPS_SHOWN = 10
+
+
+class SignOnChoice(Struct, frozen=True, kw_only=True):
+    """A provider as the login page shows it.
+
+    Attributes:
+        redirect_url: the dashboard's page to which the provider sends browsers back. Without a code, it begins a login.
+    """
+
+    name: str
+    display_name: str
+    redirect_url: str
+
+
+class SignOnChoices(Struct, frozen=True):
+    providers: list[SignOnChoice]
+
+
+class SignOnStartBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The begin of a login at a provider.
+
+    Attributes:
+        terminal_port: for programs outside the browser. The dashboard sends the browser on to this port of 127.0.0.1,
+            with `provider`, `code`, `state` and `iss` in the query. With 0, it shows that query for pasting.
+    """
+
+    provider: _Text
+    terminal_port: Annotated[int, Meta(ge=0, le=65535)] | None = None
+
+
+class SignOnFlow(Struct, frozen=True, kw_only=True):
+    """A login under way, which must be finished within 10 minutes.
+
+    Attributes:
+        authorization_url: where the person logs in.
+        state: comes back with the code.
+        flow: a sealed value that the client keeps to itself, and returns with the code.
+    """
+
+    authorization_url: str
+    state: str
+    flow: str
+
+
+class SignOnFinishBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """What the provider has sent back, with the `flow` of the login.
+
+    Attributes:
+        provider: the name at the end of the redirect URL at which the code arrived.
+    """
+
+    provider: _Text
+    flow: _Text
+    code: _Text
+    state: _Text
+    iss: _Text | None = None
+
+
+async def list_sign_on_choices(call: Call) -> Response:
+    """List the providers at which people can log in."""
+    choices = [
+        SignOnChoice(name=name, display_name=provider.display_name or name, redirect_url=provider.redirect_url)
+        for name, provider in sorted(call.state.login_providers.items())
+    ]
+    return Response(SignOnChoices(choices))
+
+
+async def start_sign_on(call: Call) -> Response:
+    """Begin a login at a provider."""
+    body = await call.decode_body(SignOnStartBody)
+    provider = _find_provider(call, body.provider)
+    metadata = await call.services.get_shared(Providers).discover(provider)
+    flow = flows.begin(provider, terminal_port=body.terminal_port, now_s=call.now_s)
+    url = flows.format_authorization_url(metadata.authorization_endpoint, provider, flow)
+    return Response(SignOnFlow(authorization_url=url, state=flow.state, flow=flows.seal(flow, call.deps.token_key())))
+
+
+async def finish_sign_on(call: Call) -> Response:
+    """Finish a login at a provider, which creates the user or updates their groups and tenants."""
+    body = await call.decode_body(SignOnFinishBody)
+    provider = _find_provider(call, body.provider)
+    name, login = f"@{provider.name}", f"provider:{provider.name}"
+    try:
+        flow = _open_flow(call, provider, body)
+        claims = await call.services.get_shared(Providers).redeem(provider, flow, code=body.code, issuer=body.iss)
+        account = find_account(call.state, provider.issuer, claims["sub"])
+        name = id_token.read_name(claims, provider.username_claim) + name if account is None else account.user_id
+        user = await _admit(call, provider, flow, claims)
+    except ApiError as error:
+        call.services.journal.note(
+            user_id=name,
+            address=call.address,
+            action=call.route.name,
+            target=call.target,
+            outcome=error.code,
+            message=error.message,
+            login=login,
+        )
+        raise
+    return Response(start_session(call, user, login, longest_s=duration_s(provider.session_lifetime)))
+
+
+def _find_provider(call: Call, name: str) -> LoginProvider:
+    """Raises NotFound, and Unavailable while this node must not answer from its replica."""
+    if (reason := call.deps.cluster.unfit) is not None:
+        raise Unavailable(reason)
+    provider = call.state.login_providers.get(name)
+    if provider is None:
+        raise NotFound(f"provider: there is no login provider {name[:70]!r}")
+    return provider
+
+
+def _open_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> flows.Flow:
+    """Return the flow to which the provider's answer belongs. Raises AuthenticationFailed."""
+    flow = flows.unseal(body.flow, call.deps.token_keys(), now_s=call.now_s)
+    if flow.issuer != provider.issuer:
+        raise AuthenticationFailed("provider: the login began at another provider")
+    if flow.state != body.state:
+        raise AuthenticationFailed("state: the provider's answer belongs to another login; begin a new one")
+    if flow.state in call.state.revoked_tokens:
+        raise AuthenticationFailed("this login was finished before; begin a new one")
+    return flow
+
+
+async def _admit(call: Call, provider: LoginProvider, flow: flows.Flow, claims: id_token.Claims) -> User:
+    """Record the login, and return its user. Raises PermissionDenied if no mapping matches the person's groups."""
+    groups = id_token.read_groups(claims, provider.groups_claim)
+    mapped = tuple(sorted(groups & {mapping.provider_group for mapping in provider.mappings}))
+    # Strangers with an account at a public provider must not write to the log.
+    if provider.match(mapped) or find_account(call.state, provider.issuer, claims["sub"]) is not None:
+        command = RecordProviderLogin(
+            issuer=provider.issuer,
+            subject=claims["sub"],
+            name=id_token.read_name(claims, provider.username_claim)[:200],
+            provider_groups=mapped,
+            credentials_version=(1 << 48) + secrets.randbits(48),
+            flow_id=flow.state,
+            flow_expires_at_s=flow.expires_at_s,
+        )
+        outcome = (await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)).outcome
+        if isinstance(outcome, Refusal):
+            raise translate_refusal(outcome)
+    account = find_account(call.state, provider.issuer, claims["sub"])
+    if account is None or account.is_suspended:
+        shown = ", ".join(repr(group[:100]) for group in sorted(groups)[:_GROUPS_SHOWN]) or "nothing"
+        raise PermissionDenied(
+            f"no mapping of provider {provider.name} admits you; your claim {provider.groups_claim!r} has {shown}"
+            + (" and more" if len(groups) > _GROUPS_SHOWN else "")
+        )
+    return call.state.users[account.user_id]
+
+
+ROUTES = (
+    Route(method="GET", path="/auth/sso", access=Access.PUBLIC, handler=list_sign_on_choices, answer=SignOnChoices),
+    Route(
+        method="POST",
+        path="/auth/sso/start",
+        access=Access.PUBLIC,
+        handler=start_sign_on,
+        body=SignOnStartBody,
+        answer=SignOnFlow,
+        batchable=False,
+    ),
+    Route(
+        method="POST",
+        path="/auth/sso/finish",
+        access=Access.PUBLIC,
+        handler=finish_sign_on,
+        body=SignOnFinishBody,
+        answer=LoginAnswer,
+        batchable=False,
+    ),
+)

@@ -1,0 +1,123 @@
+"""OpenID Connect providers at which people log in, and the users who come from them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct, field
+
+from consensus.model.namespace import Name
+from consensus.model.quantity import Duration, duration_s, unreadable
+from consensus.model.tenant import TenantRole
+from consensus.model.urls import url_problems
+
+EVERYBODY = "*"
+MAX_NAME_LENGTH = 30
+"""A provider's name ends the names of its users, which have at most 63 characters."""
+_LOOPBACK = re.compile(r"http://(localhost|127(\.[0-9]{1,3}){3}|\[::1\])(:[0-9]+)?(/|\Z)")
+_SCOPE = re.compile(r"[!#-\[\]-~]+")
+"""RFC 6749, section 3.3."""
+_SHORTEST_LIFETIME_S, _LONGEST_LIFETIME_S = 60, 3650 * 86400
+Text = Annotated[str, Meta(min_length=1, max_length=1000)]
+
+
+def find_endpoint_problems(name: str, url: str) -> Iterator[tuple[str, str]]:
+    """Yield why `url` cannot be a provider's, as pairs of field and message. Only loopback may do without TLS."""
+    return url_problems(name, url, ["http" if _LOOPBACK.match(url) else "https"])
+
+
+class GroupMapping(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Lets the members of one of the provider's groups log in, and gives them a group, a tenant, both or nothing.
+
+    Attributes:
+        provider_group: a value of the groups claim, or ``*`` for everybody who has an account at the provider.
+        group: a group of the cluster.
+        tenant: the id of a tenant.
+        role: the role in `tenant`.
+    """
+
+    provider_group: Text
+    group: Annotated[str, Meta(max_length=128)] = ""
+    tenant: Annotated[str, Meta(max_length=128)] = ""
+    role: TenantRole = "viewer"
+
+
+class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """An OpenID Connect provider. Its redirect URI is ``DASHBOARD_URL/sso/NAME``.
+
+    Attributes:
+        display_name: on the login page, by default `name`.
+        issuer: exactly as in the provider's ID tokens, such as ``https://git.example.com``.
+        secret: the name of the secret with the client secret; none for a public client.
+        dashboard_url: where browsers reach the dashboard, such as ``https://hive.example.com``.
+        scopes: asked for besides ``openid``.
+        username_claim: names a user at the first login. Users are identified by issuer and subject.
+        groups_claim: lists the user's groups. Dots lead into objects, as in ``realm_access.roles``.
+        mappings: only users whom one of them matches may log in.
+        session_lifetime: how long a login lasts, at most a day.
+        offline_lifetime: how long after a user's last login the user's API keys and stacks from git keep working.
+    """
+
+    name: Name
+    display_name: Annotated[str, Meta(max_length=100)] = ""
+    issuer: Annotated[str, Meta(max_length=2048)]
+    client_id: Text
+    secret: Annotated[str, Meta(max_length=256)] = ""
+    dashboard_url: Annotated[str, Meta(max_length=2048)]
+    scopes: Annotated[tuple[Text, ...], Meta(max_length=100)] = ("profile", "email", "groups")
+    username_claim: Text = "preferred_username"
+    groups_claim: Text = "groups"
+    mappings: Annotated[list[GroupMapping], Meta(max_length=1000)] = field(default_factory=list)
+    session_lifetime: Duration = "12h"
+    offline_lifetime: Duration = "30d"
+
+    @property
+    def redirect_url(self) -> str:
+        """Each provider has its own, so that none can pass off its answer as another's (RFC 9700, section 4.4.2)."""
+        return f"{self.dashboard_url.rstrip('/')}/sso/{self.name}"
+
+    def match(self, provider_groups: Collection[str]) -> list[GroupMapping]:
+        """Return the mappings that apply to a member of `provider_groups`."""
+        return [each for each in self.mappings if each.provider_group in (EVERYBODY, *provider_groups)]
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """The errors that the types cannot catch, as pairs of field and message."""
+        if len(self.name) > MAX_NAME_LENGTH:
+            yield "name", f"expected at most {MAX_NAME_LENGTH} characters"
+        yield from find_endpoint_problems("issuer", self.issuer)
+        yield from url_problems("dashboard_url", self.dashboard_url)
+        for name in ("issuer", "dashboard_url"):
+            if re.search("[?#]", getattr(self, name)):
+                yield name, "expected a URL without a query and a fragment"
+        for name in ("display_name", "client_id", "username_claim", "groups_claim"):
+            if not getattr(self, name).isprintable():
+                yield name, "expected text without control characters"
+        for i, scope in enumerate(self.scopes):
+            if not _SCOPE.fullmatch(scope):
+                yield f"scopes[{i}]", "expected one scope, without spaces and quotes"
+        for i, mapping in enumerate(self.mappings):
+            if mapping.role != "viewer" and not mapping.tenant:
+                yield f"mappings[{i}].role", "expected only with a tenant; a group has its own roles"
+        for name, longest_s in (("session_lifetime", 86400), ("offline_lifetime", _LONGEST_LIFETIME_S)):
+            if wrong := list(unreadable(name, duration_s, getattr(self, name))):
+                yield from wrong
+            elif not _SHORTEST_LIFETIME_S <= duration_s(getattr(self, name)) <= longest_s:
+                yield name, f"expected a duration from 1m to {longest_s // 86400}d"
+
+
+class ProviderUser(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What ties a user to an account at a provider. Such a user has no password.
+
+    Attributes:
+        provider_groups: the user's at the last login, as far as mappings named them.
+        is_suspended: whether the provider no longer admits the user. No credential works until the next login.
+    """
+
+    user_id: str
+    issuer: str
+    subject: str
+    provider_groups: tuple[str, ...] = ()
+    logged_in_at_s: float
+    is_suspended: bool = False

@@ -1,0 +1,37 @@
+"""The users who log in at an OpenID Connect provider."""
+
+from __future__ import annotations
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.login_provider import LoginProvider, ProviderUser
+from consensus.model.quantity import duration_s
+from consensus.store.state import State
+
+
+def find_provider(state: State, issuer: str) -> LoginProvider | None:
+    return next((provider for provider in state.login_providers.values() if provider.issuer == issuer), None)
+
+
+def find_account(state: State, issuer: str, subject: str) -> ProviderUser | None:
+    return next((row for row in state.provider_users.values() if (row.issuer, row.subject) == (issuer, subject)), None)
+
+
+def explain_lapse(state: State, user_id: str, now_s: float) -> str:
+    """Return why nothing may act for the user until their next login; "" if it may, as for every local user.
+
+    The cluster hears from a provider only at logins, so the rights of a person who has left must end by themselves.
+    """
+    account = state.provider_users.get(user_id)
+    if account is None:
+        return ""
+    provider = find_provider(state, account.issuer)
+    if provider is None:
+        return f"the login provider of user {user_id} was deleted"
+    if account.is_suspended:
+        return f"user {user_id} is suspended until provider {provider.name} admits them to a new login"
+    if account.logged_in_at_s + duration_s(provider.offline_lifetime) <= now_s:
+        return (
+            f"user {user_id} must log in again: the last login was at {format_utc(account.logged_in_at_s)}, and the"
+            f" offline_lifetime of provider {provider.name} is {provider.offline_lifetime}"
+        )
+    return ""
