@@ -10,7 +10,7 @@ from api.auth.run_tokens import RunClaims
 from api.http.errors import AuthenticationFailed
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
-from consensus.model.user import trace_lineage
+from consensus.model.user import Role, trace_lineage
 from consensus.queries.provider_users import explain_lapse
 from consensus.store.state import State
 
@@ -45,11 +45,13 @@ def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Ident
         raise AuthenticationFailed(f"the API key with which {user.username} saved the stack was revoked; {TAKE_OVER}")
     if key is not None and key.expires_at_s is not None and key.expires_at_s <= now_s:
         raise AuthenticationFailed(f"the API key with which {user.username} saved the stack has expired; {TAKE_OVER}")
+    # Nobody has reviewed the files of a pull request, so they get no power over nodes even from an admin.
+    of_preview = () if pipeline.preview_of is None else (grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]),)
     return Identity(
         user_id=user.id,
         username=user.username,
         role=user.role if key is None else key.role,
-        grants=(grants.of_user(state, user), *(grants.of_key(state, each) for each in keys)),
+        grants=(grants.of_user(state, user), *(grants.of_key(state, each) for each in keys), *of_preview),
         credentials_version=user.credentials_version,
         keys=keys,
     )

@@ -8,5 +8,6 @@ helm/          Helm: repositories of charts, and the releases that were installe
 kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config files and network policies
 go_yaml.py     YAML as Helm and kubectl read and write it, with https://pkg.go.dev/sigs.k8s.io/yaml
 push_hooks.py  reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pushes
+pull_request_hooks.py  reads those about pull requests
 text_files.py  decodes text files in the encodings that editors write
 """

@@ -149,11 +149,16 @@ def get_delivery_id(headers: Mapping[str, str]) -> str:
     return next((headers[name][:_LONGEST_ID] for name in _DELIVERIES if name in headers), "")
 
 
+def unwrap_form(headers: Mapping[str, str], body: bytes) -> bytes:
+    """Return the JSON of an event, which may be sent as a field of a form."""
+    if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
+        return parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
+    return body
+
+
 def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
     """Return the push of a commit or a tag; None for any other event, and for what was deleted. Raises ValueError."""
-    if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
-        body = parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
-    payload = msgspec.json.decode(body, type=_Payload)
+    payload = msgspec.json.decode(unwrap_form(headers, body), type=_Payload)
     if not payload.ref.startswith((_BRANCH, _TAG)) or not payload.after.strip("0"):
         return None
     tag = payload.ref.removeprefix(_TAG) if payload.ref.startswith(_TAG) else ""

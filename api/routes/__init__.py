@@ -11,6 +11,7 @@ apps.py              apps; deployments.py: their changes and history; app_reques
 stacks.py            compose projects; manifests.py: Kubernetes manifests
 helm.py              releases of Helm charts; helm_charts.py: charts; helm_repositories.py: their repositories
 jobs.py              jobs and their runs; pipelines.py: pipelines and their runs
+previews.py          previews of pull requests
 containers.py        containers; container_files.py: copies their files;
                      exec.py: commands in them, and connections to their ports, over a WebSocket
 services.py          services

@@ -13,7 +13,7 @@ from msgspec import Meta, Struct
 from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.formats import push_hooks
+from api.formats import pull_request_hooks, push_hooks
 from api.http.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -22,7 +22,7 @@ from api.resources.names import get_read_need
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes import delegation
+from api.routes import delegation, previews
 from api.views.fields import same_fields
 from api.views.pipeline import (
     PipelineDetail,
@@ -300,7 +300,7 @@ async def renew_webhook(call: Call) -> Response:
 
 
 async def receive_push(call: Call) -> Response:
-    """Take the webhook of a git server, which starts a run if the pipeline's branch got a new commit."""
+    """Take the webhook of a git server, for a new commit of the pipeline's branch, or for a pull request."""
     pipeline = hooked(call.state, call.path["hook_id"])
     # An unknown webhook is refused like a wrong signature, so that nobody learns which ones exist. Its body, which may
     # be large, is not read.
@@ -309,6 +309,13 @@ async def receive_push(call: Call) -> Response:
         call.headers, body, _secret(call, pipeline.hook), call.deps.now_s()
     ):
         raise AuthenticationFailed("the signature of this webhook is missing or wrong")
+    if pipeline.spec.stack_config is not None:
+        try:
+            request = await trio.to_thread.run_sync(pull_request_hooks.parse_pull_request, call.headers, body)
+        except ValueError as error:
+            raise InvalidRequest(f"expected the event of a push or a pull request: {error}") from None
+        if request is not None:
+            return Response(PushAnswer(*await previews.receive_request(call, pipeline.namespace, request)), status=202)
     try:
         # In a thread, because the list of changed files may be long.
         push = await trio.to_thread.run_sync(push_hooks.parse_push, call.headers, body)

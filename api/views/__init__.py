@@ -13,6 +13,7 @@ security_policy.py  security policies; image_scan.py: vulnerabilities of images
 node.py            nodes; reboot.py: reboots of their machines
 overlay.py         the overlay network
 pipeline.py        pipelines; pipeline_run.py: their runs
+preview.py         previews of pull requests
 service.py         services
 stack.py           stacks
 tenant.py          tenants and their use

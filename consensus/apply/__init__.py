@@ -33,6 +33,7 @@ network_policy.py  network policies
 node.py            nodes; subnets.py: their part of the overlay's range
 origin.py          the conditions of a user's command, its idempotency key and its audit note
 pipeline.py        pipelines; pipeline_run.py: their runs
+preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
 security_policy.py  security policies, and the images that they refuse
@@ -84,6 +85,7 @@ from consensus.apply import (
     node_pool,
     pipeline,
     pipeline_run,
+    preview,
     priority,
     reboot,
     rows,
@@ -280,6 +282,9 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetPipelineHook: pipeline.set_hook,
     commands.PinHostKey: pipeline.pin_host_key,
     commands.PushToPipeline: pipeline.push,
+    commands.RecordPullRequest: preview.record,
+    commands.EndPreview: preview.end,
+    commands.AdvancePreview: preview.advance,
     commands.SchedulePipeline: pipeline.schedule,
     commands.RerunPipeline: pipeline_run.rerun,
     commands.CancelPipelineRun: pipeline_run.cancel,

@@ -22,7 +22,10 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, RunState
-from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, invalid, not_found
+from consensus.model.preview import PreviewLink
+from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
+from consensus.queries import previews
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -43,6 +46,8 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
+    if known.preview_of is not None:
+        return _refuse_preview(known.preview_of)
     # A client of an earlier version drops the field when it writes back what it has read.
     if known.spec.stack_config is not None and command.spec.stack_config is None:
         return invalid(f"stack_config: required, because pipeline {short(known.name)!r} deploys a stack")
@@ -58,7 +63,28 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     if refusal is not None:
         return refusal
     draft.put(row)
+    _update_previews(draft, row)
     return Done()
+
+
+def _update_previews(draft: Draft, parent: Pipeline) -> None:
+    """Pass new settings on to the previews. The leader ends those that the settings no longer allow."""
+    if parent.spec.stack_config is None or (settings := parent.spec.stack_config.previews) is None:
+        return
+    for preview in previews.list_previews(draft.state, parent.namespace):
+        child = find_stack_pipeline(draft.state, preview.id) if preview.status == "active" else None
+        if child is not None:
+            draft.put(previews.derive_pipeline(draft.state, parent, preview, child))
+            if (tenant := previews.find_tenant(draft.state, preview)) is not None:
+                draft.put_tenant(replace(tenant, resource_quotas=settings.quotas))
+
+
+def _refuse_preview(link: PreviewLink) -> Refusal:
+    """Whoever could change the pipeline of a preview could send the original's login to another server."""
+    return conflict(
+        f"this is the preview of request {link.number} to stack {link.stack!r}, and follows that stack's settings;"
+        f" `hivemind stack previews rm {link.stack} {link.number}` ends it"
+    )
 
 
 def _unknown_secret(draft: Draft, row: Pipeline) -> Refusal | None:
@@ -69,16 +95,22 @@ def _unknown_secret(draft: Draft, row: Pipeline) -> Refusal | None:
 
 
 def delete(draft: Draft, command: DeletePipeline) -> AnyOutcome:
-    if command.name not in draft.state.pipelines:
+    known = draft.state.pipelines.get(command.name)
+    if known is None:
         return not_found("pipeline", command.name)
-    for run in runs_of(draft.state, command.name):
+    return remove(draft, known.name) if known.preview_of is None else _refuse_preview(known.preview_of)
+
+
+def remove(draft: Draft, name: str) -> Done:
+    """Delete the pipeline with the key `name`, with its runs."""
+    for run in runs_of(draft.state, name):
         draft.delete(PipelineRun, run.id)
     for notice in sorted(draft.state.pipeline_notices.values(), key=lambda notice: notice.id):
-        if notice.run.pipeline == command.name:
+        if notice.run.pipeline == name:
             draft.delete(PipelineNotice, notice.id)
-    resolve_alert(draft, command.name)
-    draft.emit(EventType.PIPELINE_DELETED, [f"pipeline/{command.name}"], name=command.name)
-    draft.delete(Pipeline, command.name)
+    resolve_alert(draft, name)
+    draft.emit(EventType.PIPELINE_DELETED, [f"pipeline/{name}"], name=name)
+    draft.delete(Pipeline, name)
     return Done()
 
 
@@ -86,6 +118,8 @@ def set_hook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
+    if pipeline.preview_of is not None:
+        return _refuse_preview(pipeline.preview_of)
     draft.put(replace(pipeline, hook=command.hook, deliveries=[], updated_at_s=draft.time_s))
     return Done()
 
@@ -133,6 +167,9 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
+    if pipeline.preview_of is not None:
+        # The branch of a fork is not in the repository.
+        return begin(draft, pipeline, "manual", Commit(hash=pipeline.newest))
     return begin(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
 
 

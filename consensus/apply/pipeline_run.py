@@ -158,7 +158,8 @@ def end_as(draft: Draft, run: PipelineRun, status: RunState, message: str) -> Do
     ended = replace(run, status=status, message=message, ended_at_s=draft.time_s)
     _put(draft, ended)
     _emit(draft, _ENDS[status], ended)
-    if status is RunState.FAILED:
+    # A broken pull request is a matter for its author, who sees the status of the commit.
+    if status is RunState.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
         _raise_alert(draft, ended)
     elif status is RunState.SUCCESS:
         resolve_alert(draft, run.pipeline)
@@ -189,9 +190,9 @@ def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
     if run is None or run.status.ended or run.is_handed_over:
         return conflict(f"run {command.run_id!r} needs no node")
-    home, spec = map_homes(draft.state, "secrets"), draft.state.pipelines[run.pipeline].spec
-    for secret in sorted({*spec.secrets.values()}):
-        if key := find_key(home, run.namespace, secret):
+    home, pipeline = map_homes(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
+    for secret in sorted({*pipeline.spec.secrets.values()}):
+        if key := find_key(home, pipeline.secret_namespace, secret):
             draft.put(SecretAccess(secret=key, at_s=draft.time_s))
     _put(
         draft,

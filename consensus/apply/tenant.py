@@ -52,7 +52,7 @@ def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
     if refusal is not None:
         return refusal
     draft.put_tenant(tenant)
-    _emit(draft, EventType.TENANT_CREATED, tenant)
+    emit(draft, EventType.TENANT_CREATED, tenant)
     return _not_isolated(draft, tenant) or Done()
 
 
@@ -134,7 +134,7 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
         return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` deletes them, too")
     draft.delete_tenant(tenant)
-    _emit(draft, EventType.TENANT_DELETED, tenant)
+    emit(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):
         _release(draft, user)
     if draft.state.feature_level >= BOUND_CREDENTIALS:
@@ -192,10 +192,10 @@ def _change(draft: Draft, tenant: Tenant, **changes: Any) -> None:
         draft.touched_apps.update(app.name for app in draft.state.apps.values() if app.spec.namespace in namespaces)
         changed = replace(changed, updated_at_s=draft.time_s)
         draft.put_tenant(changed)
-        _emit(draft, EventType.TENANT_UPDATED, changed)
+        emit(draft, EventType.TENANT_UPDATED, changed)
 
 
-def _emit(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
+def emit(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
     status = "suspended" if tenant.suspended else "active"
     draft.emit(event_type, [f"tenant/{tenant.id}"], id=tenant.id, name=tenant.name, status=status)
 

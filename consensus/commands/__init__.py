@@ -25,6 +25,7 @@ network_policy.py  network policies
 node.py            nodes
 overlay.py         the overlay
 pipeline.py        pipelines and their runs
+preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
 secret.py          secrets
@@ -168,6 +169,7 @@ from consensus.commands.pipeline import (
     TriggerPipeline,
     UpdatePipeline,
 )
+from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.priority import CreatePriorityClass, DeletePriorityClass
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
@@ -420,6 +422,9 @@ AnyCommand = (
     | SetPipelineHook
     | PinHostKey
     | PushToPipeline
+    | RecordPullRequest
+    | EndPreview
+    | AdvancePreview
     | CreateCertificate
     | ReplaceCertificate
     | RenewCertificate

@@ -78,6 +78,7 @@ from consensus.commands.pipeline import (
     TriggerPipeline,
     UpdatePipeline,
 )
+from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.service import CreateService
@@ -275,6 +276,9 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     PinHostKey: DEPLOY_KEYS,
     StopApp: 4,
     RollBackPipeline: 4,
+    RecordPullRequest: 4,
+    EndPreview: 4,
+    AdvancePreview: 4,
     StartApp: 4,
     DismissDeployment: 4,
     AdvanceReboot: 4,
@@ -404,6 +408,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (UpdatePipeline, "author_rights"): 4,
     (PipelineSpec, "stack_config"): 4,
     (Pipeline, "owner"): 4,
+    (Pipeline, "preview_of"): 4,
     (UpdatePipeline, "owner"): 4,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,

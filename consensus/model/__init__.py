@@ -37,6 +37,7 @@ isolation.py         networks of containers; network_policy.py: policies for con
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them
 ssh.py               SSH addresses of repositories, and host keys
+preview.py           previews of pull requests
 commit_status.py     the status of commits at git servers
 path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run

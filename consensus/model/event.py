@@ -63,6 +63,8 @@ class EventType(enum.StrEnum):
     PIPELINE_RUN_SUCCEEDED = "pipeline_run_succeeded"
     PIPELINE_RUN_FAILED = "pipeline_run_failed"
     PIPELINE_RUN_CANCELED = "pipeline_run_canceled"
+    PREVIEW_STARTED = "preview_started"
+    PREVIEW_ENDED = "preview_ended"
     TENANT_CREATED = "tenant_created"
     TENANT_UPDATED = "tenant_updated"
     TENANT_DELETED = "tenant_deleted"

@@ -23,6 +23,7 @@ from consensus.model.pipeline_step import (
     variable_problems,
 )
 from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.preview import PreviewLink
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.ssh import PinnedHostKey, is_ssh, parse_host_keys, parse_ssh_address, ssh_address_problems
 from consensus.model.strategy import ABTesting, Strategy
@@ -154,6 +155,9 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from ((f"stack_config.{name}", text) for name, text in self.stack_config.problems())
             if self.deployment_config is not None:
                 yield "deployment_config", "expected none with stack_config: the files of the stack describe its apps"
+            shared = "stack_config.previews.variables_secret"
+            if shared in self.secrets and [*self.secrets.values()].count(self.secrets[shared]) > 1:
+                yield shared, "expected a secret that the stack itself does not use: each pull request can read it"
         config = self.deployment_config
         if config is not None and config.strategy is not None:
             if isinstance(config.strategy, ABTesting):
@@ -276,6 +280,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         author_rights: of the user who last wrote the spec. Runs do nothing that this user could not do.
         pinned_host_key: the key that its SSH server showed at the first connection.
         owner: of a pipeline that deploys a stack; otherwise None.
+        preview_of: set if it deploys the preview of a pull request. Its spec then follows that of the original stack.
     """
 
     name: str
@@ -291,6 +296,12 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     author_rights: AuthorRights = "nodes"
     pinned_host_key: PinnedHostKey | None = None
     owner: PipelineOwner | None = None
+    preview_of: PreviewLink | None = None
+
+    @property
+    def secret_namespace(self) -> str:
+        """The namespace of the secrets that its spec names. Those of a preview stay where its files cannot reach."""
+        return self.namespace if self.preview_of is None else self.preview_of.stack
 
     @property
     def host_keys(self) -> list[str]:

@@ -11,6 +11,7 @@ from msgspec import Meta, Struct, field
 
 from consensus.model.namespace import Name
 from consensus.model.pipeline_step import inner_path_problems, variable_problems
+from consensus.model.preview import PreviewSettings
 
 StackFormat = Literal["auto", "compose", "kubernetes", "helm"]
 _File = Annotated[str, Meta(min_length=1, max_length=1024)]
@@ -29,6 +30,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         variables: for the files. They win over those of `variables_secret`.
         variables_secret: the name of a secret with variables in the form of a ``.env`` file.
         secret_variables: variables with the values of secrets, each with the name of its secret.
+        previews: with them, each pull request gets a copy of the stack.
     """
 
     path: Annotated[str, Meta(max_length=1024)] = ""
@@ -38,6 +40,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     variables: dict[str, str] = field(default_factory=dict)
     variables_secret: Name | None = None
     secret_variables: dict[str, Name] = field(default_factory=dict)
+    previews: PreviewSettings | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""
@@ -56,6 +59,13 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         yield from variable_problems("secret_variables", self.secret_variables)
         for name in sorted(self.variables.keys() & self.secret_variables.keys()):
             yield f"secret_variables.{name}", "is set by variables, too"
+        if self.previews is not None:
+            yield from ((f"previews.{name}", text) for name, text in self._list_preview_problems(self.previews))
+
+    def _list_preview_problems(self, previews: PreviewSettings) -> Iterator[tuple[str, str]]:
+        yield from previews.problems()
+        own = PipelineStack(path=self.path, files=previews.files, profiles=previews.profiles, format=self.format)
+        yield from ((name, text) for name, text in own.problems() if name != "path")
 
     def locate(self, name: str) -> str:
         """Return the path in the repository of the file `name`, which is relative to the folder."""
@@ -74,6 +84,8 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def secrets(self) -> dict[str, str]:
         """The names of the secrets that it uses, by the path of their field."""
         used = {f"secret_variables.{name}": secret for name, secret in self.secret_variables.items()}
+        if self.previews is not None and self.previews.variables_secret is not None:
+            used["previews.variables_secret"] = self.previews.variables_secret
         return used if self.variables_secret is None else {"variables_secret": self.variables_secret, **used}
 
 

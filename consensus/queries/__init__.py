@@ -25,6 +25,7 @@ namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
 devices.py          which devices of a node are in use
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
+previews.py         what is due for the previews of pull requests
 progress.py         the progress of a deployment
 provider_users.py   the users who log in at an OpenID Connect provider
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one

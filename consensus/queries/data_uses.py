@@ -113,7 +113,7 @@ def list_further_users(state: State, secret: str) -> list[str]:
     pipelines = [
         f"pipeline {short(name)}"
         for name, pipeline in sorted(state.pipelines.items())
-        if any(find_key(home, pipeline.namespace, each) == secret for each in pipeline.spec.secrets.values())
+        if any(find_key(home, pipeline.secret_namespace, each) == secret for each in pipeline.spec.secrets.values())
     ]
     references = {
         **{f"alert receiver {name}": row.secret for name, row in sorted(state.alert_receivers.items())},

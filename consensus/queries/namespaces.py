@@ -137,6 +137,7 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.SetPipelineHook: ("pipelines", "name"),
     commands.PinHostKey: ("pipelines", "name"),
     commands.PushToPipeline: ("pipelines", "name"),
+    commands.EndPreview: ("previews", "id"),
     commands.RerunPipeline: ("pipeline_runs", "run_id"),
     commands.CancelPipelineRun: ("pipeline_runs", "run_id"),
 }

@@ -44,6 +44,7 @@ from consensus.model.node_pool import NodePool, NodePoolReport
 from consensus.model.origin import OnceRecord
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
+from consensus.model.preview import Preview
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.reboot import RebootRun
@@ -191,6 +192,9 @@ class State(Struct, frozen=True, kw_only=True):
     reboots: Annotated[Map[str, RebootRun], Table(key="id", level=4)] = Map()
     addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
     image_checks: Annotated[Map[str, ImageCheck], Table(key="app", level=4)] = Map()
+    previews: Annotated[
+        Map[str, Preview], Table(key="id", kind="preview", namespace=lambda _, row: row.stack, level=4)
+    ] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()

@@ -77,7 +77,7 @@ class StackDeploys:
         for tries in range(1, _MOST_TRIES + 1):
             await self._wait_for_rollouts(pipeline.namespace, progress)
             self.check_owner(pipeline, run)
-            variables = read_variables(config, partial(self._open_secret, pipeline.namespace))
+            variables = read_variables(config, partial(self._open_secret, pipeline.secret_namespace))
             progress.hide(variables.secret_values)
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             async with listener:

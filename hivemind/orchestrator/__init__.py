@@ -33,6 +33,7 @@ runs.py             starts the attempts of a run, and ends it
 backups.py          starts backups by schedule
 pipelines.py        gives the runs of pipelines to nodes, and ends them
 pipeline_schedules.py  begins those that are due by a schedule
+previews.py         starts and ends the previews of pull requests
 
 Where they run:
 placement.py        gives each new task a node, or the reason why it has none

@@ -30,6 +30,7 @@ from hivemind.orchestrator import (
     mass_loss,
     pipelines,
     placement,
+    previews,
     rebalancing,
     replicas,
     rescheduling,
@@ -109,6 +110,7 @@ class Plans:
         self._backups_due = BackupWatch()
         self._rollouts_due_at_s = INF
         self._pipelines_due_at_s = INF
+        self._previews_due_at_s = INF
         self._schedules = PipelineSchedules()
         self._evacuation_due_at_s = INF
         self._alerts_refreshed_s = -INF
@@ -148,6 +150,7 @@ class Plans:
             self._runs,
             self._backups,
             self._pipelines,
+            self._previews,
             self._failure_alerts,
             self._image_alerts,
             self._replicas,
@@ -165,6 +168,7 @@ class Plans:
             self._rollouts_due_at_s,
             self._pipelines_due_at_s,
             self._schedules.due_at_s,
+            self._previews_due_at_s,
             self._evacuation_due_at_s,
             self._data.due_at_s,
             self._held_global_apps.due_at_s,
@@ -277,6 +281,10 @@ class Plans:
             return _decided("pipelines", scheduled)
         commands, self._pipelines_due_at_s = pipelines.plan(state, wall_s, self._config.deploy_watch_s)
         return _decided("pipelines", [*scheduled, *commands])
+
+    def _previews(self, state: State, now_s: float, wall_s: float) -> Job | None:
+        commands, self._previews_due_at_s = previews.plan(state, wall_s)
+        return _decided("previews", commands)
 
     def _failure_alerts(self, state: State, now_s: float, wall_s: float) -> Job:
         apps = self._take_changed(ALERTS, state)

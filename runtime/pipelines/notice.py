@@ -81,7 +81,9 @@ def webhook(pipeline: Pipeline, run: PipelineRun, secret: str) -> Notice:
 
 def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: CommitStatus, token: str) -> Notice:
     """The request that sets the status of `commit`."""
-    name, description = f"hivemind/{short(pipeline.name)}", _description(run)
+    preview, description = pipeline.preview_of, _description(run)
+    # All requests have the same name for it, so that a protected branch can require it.
+    name = f"hivemind/{short(pipeline.name)}" if preview is None else f"hivemind/{preview.stack}/preview"
     body = {"state": _STATES[run.status], "context": name, "description": description}
     headers = {"Authorization": f"Bearer {token}"}
     if target.type == "gitlab":
@@ -92,6 +94,8 @@ def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: Com
         headers |= {"Accept": "application/vnd.github+json", "X-GitHub-Api-Version": "2022-11-28"}
     else:
         headers = {"Authorization": f"token {token}"}
+    if preview is not None and run.status is RunState.SUCCESS:
+        body["target_url"] = preview.url
     url = target.url(pipeline.spec.repository_url, commit)
     return Notice("status_config", url, headers, json.dumps(body).encode(), target.type)
 

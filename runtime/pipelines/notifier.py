@@ -134,7 +134,8 @@ class Notifier:
         spec = pipeline.spec
 
         def secret(name: str | None) -> str:
-            return "" if name is None else self._secret(pipeline.namespace, name).decode("utf-8-sig", "replace").strip()
+            value = b"" if name is None else self._secret(pipeline.secret_namespace, name)
+            return value.decode("utf-8-sig", "replace").strip()
 
         if due.target == "webhook_url":
             return notices.webhook(pipeline, run, secret(spec.webhook_secret)) if spec.webhook_url else None

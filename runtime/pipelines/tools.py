@@ -78,7 +78,7 @@ def repository_of(pipeline: Pipeline, tools: Tools) -> Repository:
     name, login = pipeline.spec.repository_secret, ""
     if name is not None:
         try:
-            login = tools.secret(pipeline.namespace, name).decode("utf-8-sig").strip()
+            login = tools.secret(pipeline.secret_namespace, name).decode("utf-8-sig").strip()
         except (LookupError, UnicodeDecodeError) as error:
             raise CheckoutFailed(f"repository_secret: {error}") from error
     url = pipeline.spec.repository_url

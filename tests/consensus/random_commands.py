@@ -27,6 +27,8 @@ from consensus.model.network import Encryption, OverlayMode, OverlayReport, Over
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, Commit, RunState
+from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.preview import PreviewSettings, PullRequest
 from consensus.model.run import RunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
@@ -294,6 +296,18 @@ def _pipeline(rng: random.Random) -> PipelineSpec:
     )
 
 
+def _stack_with_previews(rng: random.Random) -> Pipeline:
+    settings = PreviewSettings(domain="preview.example", limit=1, lifetime=rng.choice(["20s", "7d"]), isolated=False)
+    spec = PipelineSpec(repository_url="https://git.example/web", stack_config=PipelineStack(previews=settings))
+    return Pipeline(name="site", namespace="site", spec=spec)
+
+
+def _pull_request(rng: random.Random) -> PullRequest:
+    state = rng.choice(["open", "open", "closed"])
+    commit, at_s = rng.choice("ab") * 40, float(rng.randrange(100))
+    return PullRequest(number=rng.randint(1, 2), state=state, target="main", commit=commit, changed_at_s=at_s)
+
+
 def _some_pipeline_run(rng: random.Random, state: State) -> str:
     return rng.choice(sorted(state.pipeline_runs) or ["none"])
 
@@ -349,6 +363,10 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.DeletePipeline(rng.choice(_PIPELINES)),
     lambda rng, _: c.TriggerPipeline(rng.choice(_PIPELINES), rng.choice(["", "v1"])),
     lambda rng, _: c.RollBackPipeline(rng.choice(_PIPELINES), Commit("a" * 40)),
+    lambda rng, _: c.CreatePipeline(_stack_with_previews(rng)),
+    lambda rng, _: c.RecordPullRequest("site", _pull_request(rng)),
+    lambda rng, _: c.EndPreview(f"site-pr-{rng.randint(1, 2)}"),
+    lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.PushToPipeline(rng.choice(_PIPELINES), rng.choice("xyz"), Commit(hash=rng.choice("ab") * 40)),
     lambda rng, state: c.AssignPipelineRun(_some_pipeline_run(rng, state), rng.choice(_NODES)),
     lambda rng, state: c.AdvancePipelineRun(_some_pipeline_run(rng, state), rng.randint(1, 2), "build"),

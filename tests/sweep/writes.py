@@ -285,6 +285,25 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
         headers = {"X-Gitlab-Token": hook["secret"], "X-Gitea-Delivery": name}
         return Write(body, [hook["path"].rpartition("/")[2]], headers=headers)
 
+    def pull_request(name: str) -> Write:
+        config = {"previews": {"domain": "preview.example", "isolated": False}}
+        make(
+            "POST",
+            path,
+            {"name": name, "namespace": name, "repository_url": scene.stand_ins.git, "stack_config": config},
+        )
+        hook = make("POST", f"{path}/{name}/webhook")
+        branch = {"ref": "main", "sha": scene.stand_ins.commit, "label": "main", "repo": {"id": 1}}
+        request = {"number": 1, "state": "open", "title": "Add", "updated_at": "2999-01-01T00:00:00Z"}
+        body = {"pull_request": {**request, "head": {**branch, "ref": "cart"}, "base": branch}}
+        return Write(body, [hook["path"].rpartition("/")[2]], headers={"X-Gitlab-Token": hook["secret"]})
+
+    def preview(name: str) -> Write:
+        event = pull_request(name)
+        headers = {header: text.encode() for header, text in event.headers.items()}
+        scene.daemon.send("POST", f"/cicd/webhooks/{event.variables[0]}", event.body, headers).raise_for_status()
+        return Write(None, [name, "1"])
+
     def trigger(name: str) -> list[Request]:
         return [("POST", f"{path}/{name}/trigger")]
 
@@ -293,7 +312,8 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
         f"POST {path}/{{id}}/trigger": of_pipeline(lambda name: Write({}, [name])),
         f"POST {path}/{{id}}/runs/{{run_id}}/cancel": of_pipeline(run),
         f"POST {path}/{{id}}/runs/{{run_id}}/rerun": of_pipeline(partial(run, ended=True)),
-        "POST /cicd/webhooks/{hook_id}": of_pipeline(push),
+        "POST /cicd/webhooks/{hook_id}": [of_pipeline(push), pull_request],
+        "DELETE /stacks/{stack_name}/previews/{number}": preview,
     }
 
 

@@ -218,6 +218,12 @@ def _update_pipeline(state: State, author: Author, command: commands.UpdatePipel
 
 def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
     authorise_values(state, author, pipeline.namespace, pipeline.spec)
+    stack = pipeline.spec.stack_config
+    if stack is not None and stack.previews is not None and not author.reach.everywhere:
+        raise PermissionDenied(
+            "stack_config.previews: each preview gets a new namespace with a quota of its own, so this needs the"
+            " permission to deploy in all namespaces, which role operator has"
+        )
     app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
         authorise_control(state, author, app.spec, "deployment_config")

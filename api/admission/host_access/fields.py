@@ -30,11 +30,13 @@ from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep, StepSecret
 from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.preview import PreviewSettings
 from consensus.model.resources import Resources
 from consensus.model.restart import RestartPolicy
 from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
+from consensus.model.tenant import Quotas
 from consensus.model.volume import ServerAccess, Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import Toleration
@@ -219,7 +221,12 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     PipelineCache: {"paths": CONFINED, "size": FREE},
     PipelineDeployment: {**_all(CONFINED, "strategy app"), **_all(FREE, "environment replicas")},
     # The deploy itself is a request of the pipeline's owner, which is checked like any other.
-    PipelineStack: _all(CONFINED, "path files profiles format variables variables_secret secret_variables"),
+    PipelineStack: _all(CONFINED, "path files profiles format variables variables_secret secret_variables previews"),
+    PreviewSettings: {
+        **_all(CONFINED, "domain app forks isolated files profiles variables variables_secret"),
+        **_all(FREE, "limit lifetime quotas"),
+    },
+    Quotas: _all(FREE, "cpu_limit memory_limit storage_limit max_containers max_services"),
     PipelineTriggers: _all(FREE, "paths tags schedule time_zone"),
     PipelineRuns: _all(FREE, "timeout history"),
     CommitStatus: _all(CONFINED, "type secret api_url"),

@@ -7,6 +7,7 @@ free_ports.py chooses the ports of the nodes that a file leaves open
 fields.py     the fields that a plan changes, for people to read
 notes.py      what a file asks for and Hivemind does otherwise
 older_mounts.py  the mounts in a cluster with nodes of an older version
+previews.py   what the preview of a pull request gets of its files
 volume_policies.py  the copies and the failover that a file asks for its volumes
 wanted.py     the objects that a stack or manifests ask for
 """

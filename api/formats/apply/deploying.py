@@ -18,6 +18,7 @@ from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
+from api.formats.apply.previews import adapt_to_preview
 from api.formats.apply.volume_policies import note_policies
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
@@ -89,6 +90,7 @@ async def deploy(
         raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan tells which apps there are, and whether their variables have the given values.
     call.identity.authorise_in(SEE_ENV, namespace)
+    wanted = adapt_to_preview(call.state, namespace, wanted)
     if wanted.unnumbered_ports:
         wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
     if wanted.refusals:

@@ -27,6 +27,7 @@ from hivemind.client._async.network_policies import AsyncNetworkPolicyMethods
 from hivemind.client._async.nodes import AsyncNodeMethods
 from hivemind.client._async.observability import AsyncObservabilityMethods
 from hivemind.client._async.pipelines import AsyncPipelineMethods
+from hivemind.client._async.previews import AsyncPreviewMethods
 from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
@@ -44,6 +45,7 @@ class AsyncNounMethods(
     AsyncObservabilityMethods,
     AsyncDeploymentMethods,
     AsyncPipelineMethods,
+    AsyncPreviewMethods,
     AsyncJobMethods,
     AsyncContainerMethods,
     AsyncServiceMethods,

@@ -27,6 +27,7 @@ from hivemind.client._sync.network_policies import SyncNetworkPolicyMethods
 from hivemind.client._sync.nodes import SyncNodeMethods
 from hivemind.client._sync.observability import SyncObservabilityMethods
 from hivemind.client._sync.pipelines import SyncPipelineMethods
+from hivemind.client._sync.previews import SyncPreviewMethods
 from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
@@ -44,6 +45,7 @@ class SyncNounMethods(
     SyncObservabilityMethods,
     SyncDeploymentMethods,
     SyncPipelineMethods,
+    SyncPreviewMethods,
     SyncJobMethods,
     SyncContainerMethods,
     SyncServiceMethods,

@@ -27,6 +27,7 @@ namespaces     namespaces
 nodes          nodes, services, volumes, network policies, and the health of all
 observability  exports to other systems, and receivers of alerts
 pipelines      pipelines
+previews       previews
 secrets        secrets
 security       scans of images, and security policies
 stacks         stacks
@@ -252,6 +253,9 @@ from hivemind.client.models.pipelines import (
     Trigger,
     Webhook,
 )
+from hivemind.client.models.previews import (
+    Preview,
+)
 from hivemind.client.models.secrets import (
     DeployKey,
     NewestVersion,
@@ -414,6 +418,7 @@ __all__ = [
     "PipelineRun",
     "PlannedReplica",
     "Port",
+    "Preview",
     "PriorityClass",
     "Promotion",
     "Pull",

@@ -37,13 +37,13 @@ def tenant() -> None:
     """Manage tenants: teams with namespaces, members and quotas of their own."""
 
 
-def _add_quota_options(command: Any) -> Any:
+def add_quota_options(command: Any) -> Any:
     for name, (_, text) in reversed(_QUOTAS.items()):
         command = click.option(f"--{name}", help=f"{text} `none` lifts the quota.")(command)
     return command
 
 
-def _make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
+def make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
     """Return the body of the given quotas."""
     return {
         field: None if options[name] == "none" else _parse_number(options[name])
@@ -97,7 +97,7 @@ add_request(
 @click.option("--owner", help="User ID of the owner (default: you).")
 @click.option("--description", default="", help="Text for people.")
 @click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label (repeatable).")
-@_add_quota_options
+@add_quota_options
 @pass_session
 def create(
     session: Session,
@@ -117,7 +117,7 @@ def create(
         "owner_id": owner,
         "description": description,
         "labels": _parse_labels(labels),
-        "resource_quotas": _make_quotas(quotas),
+        "resource_quotas": make_quotas(quotas),
     }
     show(session.output, session.ask(lambda client: client.post("/tenants", body)))
 
@@ -128,7 +128,7 @@ def create(
 @click.option("--isolation", type=_ISOLATION, help="Isolation from others.")
 @click.option("--owner", help="User ID of the new owner.")
 @click.option("--description", help="Text for people.")
-@_add_quota_options
+@add_quota_options
 @pass_session
 def update(
     session: Session,
@@ -142,7 +142,7 @@ def update(
     """Change a tenant. What is not given stays."""
     given = {"name": name, "isolation_level": isolation, "owner_id": owner, "description": description}
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
-    if changed := _make_quotas(quotas):
+    if changed := make_quotas(quotas):
         body["resource_quotas"] = changed
     show(session.output, session.ask(lambda client: client.put(f"/tenants/{tenant_id}", body)))
 

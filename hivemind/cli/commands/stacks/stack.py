@@ -11,6 +11,7 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.stacks.older_nodes import put_stack
+from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import run
 from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, details_options, pass_session
@@ -139,6 +140,7 @@ def deploy(
 
 
 stack.add_command(run)
+stack.add_command(previews)
 
 
 def deploy_project(

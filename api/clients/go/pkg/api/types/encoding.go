@@ -698,6 +698,30 @@ func (p PipelineStack) MarshalJSON() ([]byte, error) {
 	return marshal(plain(p), p.rest)
 }
 
+// UnmarshalJSON keeps the fields that PreviewSettings lacks.
+func (p *PreviewSettings) UnmarshalJSON(data []byte) error {
+	type plain PreviewSettings
+	return unmarshal(data, (*plain)(p), &p.rest)
+}
+
+// MarshalJSON adds the fields that PreviewSettings lacks.
+func (p PreviewSettings) MarshalJSON() ([]byte, error) {
+	type plain PreviewSettings
+	return marshal(plain(p), p.rest)
+}
+
+// UnmarshalJSON keeps the fields that Quotas lacks.
+func (q *Quotas) UnmarshalJSON(data []byte) error {
+	type plain Quotas
+	return unmarshal(data, (*plain)(q), &q.rest)
+}
+
+// MarshalJSON adds the fields that Quotas lacks.
+func (q Quotas) MarshalJSON() ([]byte, error) {
+	type plain Quotas
+	return marshal(plain(q), q.rest)
+}
+
 // UnmarshalJSON keeps the fields that JobSpec lacks.
 func (j *JobSpec) UnmarshalJSON(data []byte) error {
 	type plain JobSpec
@@ -948,18 +972,6 @@ func (t *Tenant) UnmarshalJSON(data []byte) error {
 func (t Tenant) MarshalJSON() ([]byte, error) {
 	type plain Tenant
 	return marshal(plain(t), t.rest)
-}
-
-// UnmarshalJSON keeps the fields that Quotas lacks.
-func (q *Quotas) UnmarshalJSON(data []byte) error {
-	type plain Quotas
-	return unmarshal(data, (*plain)(q), &q.rest)
-}
-
-// MarshalJSON adds the fields that Quotas lacks.
-func (q Quotas) MarshalJSON() ([]byte, error) {
-	type plain Quotas
-	return marshal(plain(q), q.rest)
 }
 
 // UnmarshalJSON keeps the fields that Defaults lacks.

@@ -192,6 +192,51 @@ type PipelineStack struct {
 	VariablesSecret string `json:"variables_secret,omitempty"`
 	// SecretVariables: variables with the values of secrets, each with the name of its secret.
 	SecretVariables map[string]string `json:"secret_variables,omitempty"`
+	// Previews: with them, each pull request gets a copy of the stack.
+	Previews *PreviewSettings `json:"previews,omitempty"`
+
+	rest string // of a newer server
+}
+
+// PreviewSettings is how the pull requests of a stack's repository get previews.
+type PreviewSettings struct {
+	// Domain: previews have names one level below it, such as shop-pr-7.preview.example.com.
+	Domain string `json:"domain"`
+	// App: the app that gets this name; by default the first one with a domain, or else with a published port.
+	App string `json:"app,omitempty"`
+	// Limit: how many previews may exist at a time. Further ones wait.
+	Limit *int `json:"limit,omitempty"`
+	// Lifetime: how long a preview stays after its latest commit.
+	Lifetime Quantity `json:"lifetime,omitempty"`
+	// Quotas: of each preview; by default 2 CPUs, 4 GiB of memory, 20 GiB of volumes and images, and 20 containers.
+	Quotas *Quotas `json:"quotas,omitempty"`
+	// Forks: whether requests from forks get previews. Whoever can open one then runs containers in the cluster.
+	Forks bool `json:"forks,omitempty"`
+	// Isolated: whether a preview's containers reach only each other. This needs the network between containers.
+	Isolated *bool `json:"isolated,omitempty"`
+	// Files: in place of those of the stack.
+	Files []string `json:"files,omitempty"`
+	// Profiles: in place of those of the stack.
+	Profiles []string `json:"profiles,omitempty"`
+	// Variables: for the files. Previews get none of the stack's own.
+	Variables map[string]string `json:"variables,omitempty"`
+	// VariablesSecret: the name of a secret with more variables, in the form of a .env file. Forks do not get it.
+	VariablesSecret string `json:"variables_secret,omitempty"`
+
+	rest string // of a newer server
+}
+
+// Quotas is the most that a tenant may use; without a number there is no limit.
+type Quotas struct {
+	// CPULimit: in cores. Of a replica, the greater of its request and its limit counts; of memory likewise.
+	CPULimit    *float64 `json:"cpu_limit,omitempty"`
+	MemoryLimit Quantity `json:"memory_limit,omitempty"`
+	// StorageLimit: the sizes of local volumes, once for each copy, and of the newest image of each name that the
+	// cluster holds.
+	StorageLimit Quantity `json:"storage_limit,omitempty"`
+	// MaxContainers: replicas of apps and of jobs that can run.
+	MaxContainers *int `json:"max_containers,omitempty"`
+	MaxServices   *int `json:"max_services,omitempty"`
 
 	rest string // of a newer server
 }

@@ -27,21 +27,6 @@ type Tenant struct {
 	rest string // of a newer server
 }
 
-// Quotas is the most that a tenant may use; without a number there is no limit.
-type Quotas struct {
-	// CPULimit: in cores. Of a replica, the greater of its request and its limit counts; of memory likewise.
-	CPULimit    *float64 `json:"cpu_limit,omitempty"`
-	MemoryLimit Quantity `json:"memory_limit,omitempty"`
-	// StorageLimit: the sizes of local volumes, once for each copy, and of the newest image of each name that the
-	// cluster holds.
-	StorageLimit Quantity `json:"storage_limit,omitempty"`
-	// MaxContainers: replicas of apps and of jobs that can run.
-	MaxContainers *int `json:"max_containers,omitempty"`
-	MaxServices   *int `json:"max_services,omitempty"`
-
-	rest string // of a newer server
-}
-
 // Defaults is part of what POST /tenants takes. What a tenant's containers and volumes get where their specs say
 // nothing. The limits are those of containers without a request and without a limit.
 type Defaults struct {

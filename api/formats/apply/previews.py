@@ -1,0 +1,124 @@
+"""Turns what the files of a pull request ask for into what its preview may have. Pure.
+
+The files are those of production, so their domains, published ports, certificates and network volumes are production's.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Wanted
+from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import AUTO, OFF, WILDCARD, HttpRoute
+from consensus.model.preview import make_label
+from consensus.model.volume import Volume
+from consensus.queries.previews import find_settings
+from consensus.store.state import State
+
+_HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
+"""Which published port gets the preview's domain if the files have no domain: one of these before any other."""
+
+
+def adapt_to_preview(state: State, namespace: str, wanted: Wanted) -> Wanted:
+    """Return `wanted` as the preview in `namespace` gets it; unchanged if the namespace is not that of a preview."""
+    preview = state.previews.get(namespace)
+    if preview is None or not preview.has_namespace:
+        return wanted
+    settings = find_settings(state, preview.stack)
+    if settings is None or preview.status != "active":
+        return replace(wanted, notes=(*wanted.notes, Note(namespace, "this preview has ended", refused=True)))
+
+    domains = _map_domains(wanted.apps, settings.app, namespace, settings.domain)
+    apps = {name: _adapt_app(spec, domains) for name, spec in wanted.apps.items()}
+    notes = [Note(given, f"this preview has {own} instead") for given, own in domains.items()]
+    home = f"{namespace}.{settings.domain}"
+    if home not in domains.values() and (entry := _choose_entry(wanted, settings.app)) is not None:
+        name, port = entry
+        apps[name] = replace(apps[name], routes=[*apps[name].routes, HttpRoute(domain=home, port=port)])
+        notes.append(Note(name, f"this preview has {home} for port {port}"))
+    return replace(
+        wanted,
+        apps=apps,
+        jobs={name: replace(spec, priority_class=None) for name, spec in wanted.jobs.items()},
+        volumes={name: _make_local(volume) for name, volume in wanted.volumes.items()},
+        external=frozenset(),
+        unnumbered_ports={},
+        certificates={},
+        notes=(*wanted.notes, *notes, *_list_omissions(wanted)),
+    )
+
+
+def _map_domains(apps: Mapping[str, AppSpec], main: str | None, name: str, base: str) -> dict[str, str]:
+    """Return the domain of the preview `name` for each domain of the files, except wildcards."""
+    routes = [(app, each) for app, spec in apps.items() for each in spec.routes if not each.domain.startswith(WILDCARD)]
+    served = (route.domain for app, route in routes if route.redirect is None and main in (None, app))
+    home = next(served, None)
+    others = [domain for domain in dict.fromkeys(route.domain for _, route in routes) if domain != home]
+    uses = Counter(domain.partition(".")[0] for domain in others)
+    mapped = {} if home is None else {home: f"{name}.{base}"}
+    for domain in others:
+        first = domain.partition(".")[0]
+        mapped[domain] = f"{make_label(f'{name}-{first if uses[first] == 1 else domain}')}.{base}"
+    return mapped
+
+
+def _adapt_app(spec: AppSpec, domains: Mapping[str, str]) -> AppSpec:
+    ports = (replace(port, host_port=None, host_address=None, mode="ingress") for port in spec.ports)
+    routes = [_adapt_route(route, domains) for route in spec.routes if route.domain in domains and not _upgrades(route)]
+    # Without a priority, a preview never takes the place of another app's replica.
+    return replace(spec, ports=list(dict.fromkeys(ports)), routes=routes, priority_class=None)
+
+
+def _upgrades(route: HttpRoute) -> bool:
+    """Return whether the route only sends clients of plain HTTP to HTTPS, which all routes of a preview do."""
+    redirect = route.redirection
+    return route.tls == OFF and redirect is not None and urlsplit(redirect.to).hostname == route.domain
+
+
+def _adapt_route(route: HttpRoute, domains: Mapping[str, str]) -> HttpRoute:
+    redirect = route.redirection
+    if redirect is not None and (target := urlsplit(redirect.to)).hostname in domains:
+        to = target._replace(scheme="https", netloc=domains[target.hostname or ""]).geturl()
+        route = replace(route, redirect=replace(redirect, to=to))
+    return replace(route, domain=domains[route.domain], tls=AUTO)
+
+
+def _choose_entry(wanted: Wanted, main: str | None) -> tuple[str, int] | None:
+    """Return the app and the container port for the preview's domain. Only the app `main` need not publish its port."""
+    ports = [
+        (name, port.container_port)
+        for name, spec in wanted.apps.items()
+        for port in (*spec.ports, *wanted.unnumbered_ports.get(name, ()))
+        if port.protocol == "tcp"
+        and (name == main if main else port.host_port is not None or port in wanted.unnumbered_ports.get(name, ()))
+    ]
+    return min(ports, key=lambda entry: entry[1] not in _HTTP_PORTS, default=None)
+
+
+def _make_local(volume: Volume) -> Volume:
+    """Return an empty volume of the preview's own in place of one with the data of a server or of a node."""
+    if volume.type == "ephemeral":
+        return volume
+    return Volume(
+        name=volume.name,
+        namespace=volume.namespace,
+        size=volume.size,
+        labels=volume.labels,
+        created_at_s=volume.created_at_s,
+    )
+
+
+def _list_omissions(wanted: Wanted) -> Iterator[Note]:
+    for name, spec in wanted.apps.items():
+        if spec.published_ports or name in wanted.unnumbered_ports:
+            yield Note(name, "previews publish no ports")
+        for domain in sorted(domain for domain in spec.domains if domain.startswith(WILDCARD)):
+            yield Note(domain, "previews have no wildcards")
+    shared = {name for name, volume in wanted.volumes.items() if volume.type not in ("local", "ephemeral")}
+    for name in sorted(shared | wanted.external):
+        yield Note(f"volumes.{name}", "this preview has an empty volume instead")

@@ -1,0 +1,139 @@
+"""Reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pull requests. Pure.
+
+The servers name their actions differently, and deliver them in any order. So only the request's state, commit and time
+are read.
+
+Sources: the schema `pull-request` of octokit/webhooks (GitHub), `services/convert/pull.go` (Gitea, of which Forgejo is
+a fork), `lib/gitlab/hook_data/merge_request_builder.rb` (GitLab).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+
+from api.formats.push_hooks import unwrap_form
+from consensus.model.pipeline_run import is_commit_id
+from consensus.model.preview import MOST_NUMBER, PullRequest
+
+_Number = Annotated[int, Meta(ge=1, le=MOST_NUMBER)]
+_LONGEST_TITLE = 200
+_LONGEST_BRANCH = 255
+_GITLAB_STATES: Mapping[str, Literal["open", "closed", "merged"]] = {
+    "opened": "open",
+    "closed": "closed",
+    "merged": "merged",
+}
+"""Without `locked`, which a request is only while it is being merged."""
+
+
+class _Repository(Struct, frozen=True):
+    id: int
+
+
+class _Branch(Struct, frozen=True):
+    """`repo` is null if it was deleted. `label` is empty if Gitea got the request by AGit, which needs no branch."""
+
+    ref: str
+    sha: str = ""
+    label: str | None = None
+    repo: _Repository | None = None
+
+
+class _PullRequest(Struct, frozen=True):
+    number: _Number
+    state: Literal["open", "closed"]
+    head: _Branch
+    base: _Branch
+    updated_at: str
+    title: str = ""
+    closed_at: str | None = None
+    merged_at: str | None = None
+
+
+class _Commit(Struct, frozen=True):
+    id: str
+
+
+class _MergeRequest(Struct, frozen=True):
+    iid: _Number
+    state: str
+    source_branch: str
+    target_branch: str
+    target_project_id: int
+    updated_at: str
+    source_project_id: int | None = None
+    title: str = ""
+    last_commit: _Commit | None = None
+
+
+class _Payload(Struct, frozen=True):
+    """Events about comments and reviews have the request, too, but perhaps with an earlier commit."""
+
+    object_kind: str = ""
+    object_attributes: msgspec.Raw = msgspec.Raw(b"null")
+    pull_request: msgspec.Raw = msgspec.Raw(b"null")
+    comment: object = None
+    review: object = None
+    thread: object = None
+
+
+def parse_pull_request(headers: Mapping[str, str], body: bytes) -> PullRequest | None:
+    """Return the request that an event is about; None for any other event. Raises ValueError."""
+    payload = msgspec.json.decode(unwrap_form(headers, body), type=_Payload)
+    if payload.object_kind == "merge_request":
+        request = _read_gitlab(msgspec.json.decode(payload.object_attributes, type=_MergeRequest))
+    elif bytes(payload.pull_request) == b"null" or payload.comment or payload.review or payload.thread:
+        return None
+    else:
+        request = _read_github(msgspec.json.decode(payload.pull_request, type=_PullRequest))
+    # The end of a request counts also if its branch is gone.
+    if request is None or (request.state == "open" and not request.commit):
+        return None
+    if request.commit and not is_commit_id(request.commit):
+        raise ValueError(f"expected the id of the request's commit, got {request.commit[:80]!r}")
+    return request
+
+
+def _read_github(given: _PullRequest) -> PullRequest:
+    head, base = given.head, given.base
+    return PullRequest(
+        number=given.number,
+        state="merged" if given.merged_at else given.state,
+        title=given.title[:_LONGEST_TITLE],
+        branch=head.ref[:_LONGEST_BRANCH],
+        target=base.ref[:_LONGEST_BRANCH],
+        commit=head.sha,
+        is_fork=head.repo is None or head.repo != base.repo or head.label == "",
+        changed_at_s=max(_parse_time(text) for text in (given.updated_at, given.closed_at, given.merged_at) if text),
+    )
+
+
+def _read_gitlab(given: _MergeRequest) -> PullRequest | None:
+    if given.state not in _GITLAB_STATES:
+        return None
+    return PullRequest(
+        number=given.iid,
+        state=_GITLAB_STATES[given.state],
+        title=given.title[:_LONGEST_TITLE],
+        branch=given.source_branch[:_LONGEST_BRANCH],
+        target=given.target_branch[:_LONGEST_BRANCH],
+        commit="" if given.last_commit is None else given.last_commit.id,
+        is_fork=given.source_project_id != given.target_project_id,
+        changed_at_s=_parse_time(given.updated_at),
+    )
+
+
+def _parse_time(text: str) -> float:
+    """Return the Unix time of RFC 3339, or of GitLab's ``2025-01-02 03:04:05 UTC``. Raises ValueError."""
+    try:
+        moment = datetime.fromisoformat(text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-"))
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        raise ValueError(f"updated_at: expected a time with its zone, got {text[:80]!r}")
+    return moment.timestamp()

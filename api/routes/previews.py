@@ -1,0 +1,69 @@
+"""Previews of pull requests: the events of git servers, list and end."""
+
+from __future__ import annotations
+
+from api.auth.access import Access, Need
+from api.dispatch.call import Call
+from api.http.errors import NotFound, translate_refusal
+from api.http.responses import Message, Response
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.resources.route import Route
+from api.views.preview import PreviewItem, describe_preview
+from consensus.commands import EndPreview, RecordPullRequest
+from consensus.model.preview import Preview, PullRequest, name_preview
+from consensus.outcomes import Refusal, RunStarted
+from consensus.queries import previews
+from consensus.queries.git_stacks import find_stack_pipeline
+
+
+async def receive_request(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:
+    """Record the event of a pull request. Return the run that it has begun, if any, and a message for the sender."""
+    name = name_preview(stack, request.number)
+    # This node may lag, so the cluster decides also about an event that looks irrelevant.
+    outcome = (await call.deps.proposer.propose(RecordPullRequest(stack, request))).outcome
+    if isinstance(outcome, Refusal):
+        raise translate_refusal(outcome)
+    if isinstance(outcome, RunStarted):
+        return outcome.run_id, f"Preview {name} is being deployed"
+    row = call.state.previews.get(name)
+    if row is None:
+        return None, f"Ignored: {previews.explain_exclusion(call.state, stack, request) or 'the event is too old'}"
+    return None, f"Preview {name} is {row.status}{row.message and f': {row.message}'}"
+
+
+def _list_visible(call: Call) -> list[Preview]:
+    """Return the previews of the stack in the path. Raises NotFound, also if the user may not see the stack."""
+    stack = call.path["stack_name"]
+    found = previews.list_previews(call.state, stack)
+    exists = found or find_stack_pipeline(call.state, stack) is not None
+    if not (exists and call.identity.reach(get_read_need("apps")).holds(stack)):
+        raise NotFound(f"there is no stack {stack!r} that follows a repository")
+    return found
+
+
+async def list_previews(call: Call) -> Response:
+    """List the previews of a stack's pull requests, newest first. Ended ones are listed for 30 days."""
+    state = call.state
+    return await call.paginate(_list_visible(call), lambda row: describe_preview(state, row))
+
+
+async def end_preview(call: Call) -> Response:
+    """End a preview, and delete its objects with their data. The request's next commit starts it again."""
+    stack, number = call.path["stack_name"], call.path["number"]
+    row = next((row for row in _list_visible(call) if str(row.request.number) == number), None)
+    call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)
+    if row is None:
+        raise NotFound(f"stack {stack!r} has no preview of request {number!r}")
+    await call.propose(EndPreview(row.id))
+    return Response(Message(name=row.id, message="Preview ended successfully"))
+
+
+_PATH = "/stacks/{stack_name}/previews"
+ROUTES = (
+    Route(
+        method="GET", path=_PATH, access=Access.SELF, handler=list_previews, listing=Listing("previews", PreviewItem)
+    ),
+    Route(method="DELETE", path=_PATH + "/{number}", access=Access.SELF, handler=end_preview, answer=Message),
+)
+NOUNS = ()

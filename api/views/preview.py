@@ -1,0 +1,70 @@
+"""Previews of pull requests."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.apply.pipeline_run import runs_of
+from consensus.encoding.timestamp import format_utc
+from consensus.model.pipeline_run import RunState
+from consensus.model.preview import Preview
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.previews import find_expiry_s, list_keys
+from consensus.store.state import State
+
+_BY_RUN = {RunState.SUCCESS: "deployed", RunState.FAILED: "failed", RunState.CANCELED: "canceled"}
+
+
+class PreviewItem(Struct, frozen=True, kw_only=True):
+    """The preview of a pull request.
+
+    Attributes:
+        number: of the request.
+        name: of the preview's stack, namespace, pipeline and tenant.
+        commit_hash: the request's latest commit.
+        fork: whether the request comes from a fork.
+        status: waiting, deploying, deployed, failed, canceled, ending or ended.
+        message: what it waits for, or why it has failed or ended.
+        urls: of its apps, with that of the main one first.
+        run_id: of its latest run.
+        expires_at: when it ends unless the request gets a new commit.
+    """
+
+    number: int
+    name: str
+    title: str
+    branch: str
+    commit_hash: str
+    fork: bool
+    status: str
+    message: str
+    urls: list[str]
+    run_id: str | None
+    expires_at: str | None
+
+
+def describe_preview(state: State, row: Preview) -> PreviewItem:
+    status: str = "ending" if row.status == "ended" and row.has_namespace else row.status
+    message, run_id = row.message, None
+    urls: list[str] = []
+    pipeline = find_stack_pipeline(state, row.id) if row.status == "active" else None
+    if pipeline is not None and pipeline.preview_of is not None:
+        run = runs_of(state, pipeline.name)[-1]
+        status, message, run_id = _BY_RUN.get(run.status, "deploying"), run.message, run.id
+        port = "".join(pipeline.preview_of.url.removeprefix("https://").partition(":")[1:])
+        domains = {domain for key in list_keys(state, "apps", row.id) for domain in state.apps[key].spec.domains}
+        urls = sorted((f"https://{domain}{port}" for domain in domains), key=lambda url: (len(url), url))
+    expiry_s, request = find_expiry_s(state, row), row.request
+    return PreviewItem(
+        number=request.number,
+        name=row.id,
+        title=request.title,
+        branch=request.branch,
+        commit_hash=request.commit,
+        fork=request.is_fork,
+        status=status,
+        message=message,
+        urls=urls,
+        run_id=run_id,
+        expires_at=None if expiry_s is None else format_utc(expiry_s),
+    )

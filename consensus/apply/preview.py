@@ -1,0 +1,227 @@
+"""Previews of pull requests: their start, their commits and their end.
+
+Turning previews on is a person's order to delete the objects of each one at its end. A preview takes only an unused
+namespace, and empties it only while the tenant that it made has it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import assert_never
+
+from msgspec.structs import replace
+
+from consensus import commands
+from consensus.apply import (
+    app,
+    backup,
+    certificate,
+    cluster_image,
+    config_file,
+    job,
+    pipeline,
+    rows,
+    secret,
+    service,
+    tenant,
+    volume,
+    volume_copy,
+)
+from consensus.apply.draft import Draft
+from consensus.model.event import EventType
+from consensus.model.pipeline import Pipeline
+from consensus.model.pipeline_run import Commit
+from consensus.model.preview import PREVIEW_LABEL, REMEMBERED_S, Preview, PullRequest, name_preview
+from consensus.model.tenant import Tenant
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries import previews
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.namespaces import NAMED_TABLES, map_homes
+from consensus.queries.previews import Step
+from consensus.store.names import make_key
+
+_RETRY_S = 60.0
+_MOST_REPLACED = 20
+_DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
+    "pipelines": pipeline.remove,
+    "apps": lambda draft, key: app.delete(draft, commands.DeleteApp(key)),
+    "jobs": lambda draft, key: job.delete(draft, commands.DeleteJob(key)),
+    "services": lambda draft, key: service.delete(draft, commands.DeleteService(key)),
+    "backup_schedules": lambda draft, key: backup.delete(draft, commands.DeleteBackupSchedule(key)),
+    # By force, because the containers of the apps are still ending.
+    "volumes": lambda draft, key: volume.delete(draft, commands.DeleteVolume(key, force=True)),
+    "kept_copies": lambda draft, key: volume_copy.delete_kept(draft, commands.DeleteKeptCopy(key)),
+    "secrets": lambda draft, key: secret.delete(draft, commands.DeleteSecret(key)),
+    "config_files": lambda draft, key: config_file.delete(draft, commands.DeleteConfigFile(key)),
+    "certificates": lambda draft, key: certificate.delete(draft, commands.DeleteCertificate(key)),
+}
+"""By table, with the users of an object before it. A deletion that is refused has changed nothing."""
+assert {*_DELETIONS} >= NAMED_TABLES, "a preview would leave something behind"
+
+
+def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
+    request, state = command.request, draft.state
+    name = name_preview(command.stack, request.number)
+    known = state.previews.get(name)
+    if known is None:
+        is_forgotten = request.changed_at_s < draft.time_s - REMEMBERED_S
+        if is_forgotten or previews.explain_exclusion(state, command.stack, request):
+            return Done()
+        waiting = sum(row.status == "waiting" for row in previews.list_previews(state, command.stack))
+        if request.state == "open" and waiting >= previews.MOST_WAITING:
+            return conflict(f"{waiting} previews of stack {command.stack!r} wait already")
+        row = Preview(id=name, stack=command.stack, request=request, status="ended", since_s=draft.time_s)
+    elif known.stack != command.stack:
+        return conflict(f"preview {name!r} belongs to another stack")
+    elif _is_stale(known, request):
+        return Done()
+    else:
+        row = replace(known, request=request, replaced=_list_replaced(known, request))
+
+    is_new = known is None or known.request.commit != request.commit or known.request.target != request.target
+    if request.state != "open":
+        _end(draft, row, f"the request was {request.state}")
+    elif is_new or (known is not None and known.request.state != "open"):
+        status = "waiting" if row.status == "ended" else row.status
+        row = replace(row, status=status, since_s=draft.time_s, message="" if row.status == "ended" else row.message)
+        draft.put(row)
+        if status == "active" and not previews.explain_exclusion(state, row.stack, request):
+            return _deploy(draft, row)
+    else:
+        draft.put(row)
+    return advance(draft, commands.AdvancePreview(name))
+
+
+def _is_stale(known: Preview, request: PullRequest) -> bool:
+    """Return whether the event is no newer than the recorded one. Within one second, an end wins."""
+    before = known.request
+    if request.changed_at_s != before.changed_at_s:
+        return request.changed_at_s < before.changed_at_s
+    return before.state != "open" or (request.state == "open" and request.commit in known.replaced)
+
+
+def _list_replaced(known: Preview, request: PullRequest) -> list[str]:
+    if request.changed_at_s != known.request.changed_at_s:
+        return []
+    if request.commit == known.request.commit:
+        return known.replaced
+    return [*known.replaced, known.request.commit][-_MOST_REPLACED:]
+
+
+def end(draft: Draft, command: commands.EndPreview) -> AnyOutcome:
+    row = draft.state.previews.get(command.id)
+    if row is None:
+        return not_found("preview", command.id)
+    if row.status != "ended":
+        _end(draft, row, "a user has ended it")
+    return advance(draft, commands.AdvancePreview(row.id))
+
+
+def advance(draft: Draft, command: commands.AdvancePreview) -> AnyOutcome:
+    row = draft.state.previews.get(command.id)
+    if row is None:
+        return Done()
+    step, message = previews.find_step(draft.state, row, draft.time_s)
+    match step:
+        case Step.START:
+            return _start(draft, row)
+        case Step.EXPLAIN:
+            draft.put(replace(row, message=message))
+        case Step.END:
+            _end(draft, row, message)
+        case Step.EMPTY:
+            if problem := _empty(draft, row):
+                draft.put(replace(row, message=f"not deleted yet: {problem}", retry_at_s=draft.time_s + _RETRY_S))
+            elif row.retry_at_s:
+                draft.put(replace(row, message="", retry_at_s=0.0))
+        case Step.RELEASE:
+            return _release(draft, row)
+        case Step.FORGET:
+            draft.delete(Preview, row.id)
+        case None:
+            pass
+        case _:
+            assert_never(step)
+    return Done()
+
+
+def _start(draft: Draft, row: Preview) -> AnyOutcome:
+    state, now_s = draft.state, draft.time_s
+    parent, settings = find_stack_pipeline(state, row.stack), previews.find_settings(state, row.stack)
+    assert parent is not None
+    assert settings is not None
+    # Without an owner, since a user who owns a tenant cannot be deleted.
+    own = Tenant(
+        id=row.id,
+        name=row.id,
+        isolation_level="network_only" if settings.isolated else "soft",
+        resource_quotas=settings.quotas,
+        namespaces=[row.id],
+        owner_id="",
+        description=f"The preview of request {row.request.number} to stack {row.stack}",
+        labels={PREVIEW_LABEL: row.stack},
+        created_at_s=now_s,
+        updated_at_s=now_s,
+    )
+    draft.put_tenant(own)
+    tenant.emit(draft, EventType.TENANT_CREATED, own)
+    row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
+    draft.put(row)
+    key = make_key(map_homes(state, "pipelines"), row.id, row.id)
+    child = Pipeline(name=key, namespace=row.id, spec=parent.spec, created_at_s=now_s, updated_at_s=now_s)
+    outcome = rows.create(draft, commands.CreatePipeline(previews.derive_pipeline(state, parent, row, child)))
+    _emit(draft, EventType.PREVIEW_STARTED, row)
+    return outcome if isinstance(outcome, Refusal) else _deploy(draft, row)
+
+
+def _deploy(draft: Draft, row: Preview) -> AnyOutcome:
+    """Begin a run for the request's commit."""
+    child = find_stack_pipeline(draft.state, row.id)
+    assert child is not None, "only the end of a preview deletes its pipeline"
+    return pipeline.push(draft, commands.PushToPipeline(child.name, "", Commit(hash=row.request.commit)))
+
+
+def _end(draft: Draft, row: Preview, reason: str) -> None:
+    ended = replace(row, status="ended", message=reason, since_s=draft.time_s)
+    draft.put(ended)
+    if row.status == "active":
+        _emit(draft, EventType.PREVIEW_ENDED, ended)
+
+
+def _empty(draft: Draft, row: Preview) -> str:
+    """Delete the objects of a preview. Return why one of them stays; "" if none does."""
+    if previews.find_tenant(draft.state, row) is None:
+        # An admin has taken the namespace over. Only the pipeline, which cannot run on its own, is deleted.
+        child = find_stack_pipeline(draft.state, row.id)
+        assert child is not None
+        pipeline.remove(draft, child.name)
+        return ""
+    refusals = [outcome for outcome in _delete_objects(draft, row.id) if isinstance(outcome, Refusal)]
+    return refusals[0].message if refusals else ""
+
+
+def _delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
+    for table, delete in _DELETIONS.items():
+        for key in previews.list_keys(draft.state, table, namespace):
+            # Automatic snapshots are deleted with their volume.
+            if key in getattr(draft.state, table):
+                yield delete(draft, key)
+    for key in previews.list_keys(draft.state, "cluster_images", namespace):
+        if (image := draft.state.cluster_images[key]).digest:
+            yield cluster_image.remove_name(draft, commands.RemoveImageName(namespace, image.name))
+
+
+def _release(draft: Draft, row: Preview) -> AnyOutcome:
+    draft.put(replace(row, has_namespace=False))
+    if previews.find_tenant(draft.state, row) is not None:
+        tenant.assign(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
+    own = draft.state.tenants.get(row.id)
+    # It stays if an admin has given it other namespaces.
+    if own is None or own.namespaces or own.labels.get(PREVIEW_LABEL) != row.stack:
+        return Done()
+    return tenant.delete(draft, commands.DeleteTenant(tenant_id=own.id))
+
+
+def _emit(draft: Draft, event_type: EventType, row: Preview) -> None:
+    about = {"name": row.id, "stack": row.stack, "number": row.request.number, "message": row.message}
+    draft.emit(event_type, [f"preview/{row.id}"], **about)

@@ -1,0 +1,192 @@
+"""What is due for the previews of pull requests, and what their pipelines are. Pure."""
+
+from __future__ import annotations
+
+import enum
+
+from msgspec.structs import replace
+
+from consensus.model.node import NodeStatus
+from consensus.model.pipeline import Pipeline, is_ref
+from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.preview import PREVIEW_LABEL, REMEMBERED_S, Preview, PreviewLink, PreviewSettings, PullRequest
+from consensus.model.quantity import duration_s
+from consensus.model.tenant import Tenant
+from consensus.queries.domains import get_domain_ports
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.namespaces import NAMED_TABLES
+from consensus.store.state import State
+from consensus.store.tables import find_namespace
+
+NEVER = float("inf")
+MOST_WAITING = 100
+"""Of one stack. Anybody may be able to open requests, and each one takes a row."""
+_WAITS_FOR_EARLIER = "its earlier containers are still ending"
+
+
+class Step(enum.Enum):
+    START = enum.auto()
+    EXPLAIN = enum.auto()
+    """Record what the preview waits for."""
+    END = enum.auto()
+    EMPTY = enum.auto()
+    RELEASE = enum.auto()
+    """Give the emptied namespace back."""
+    FORGET = enum.auto()
+
+
+def find_settings(state: State, stack: str) -> PreviewSettings | None:
+    """Return the settings of the previews of `stack`; None if it has no previews."""
+    pipeline = find_stack_pipeline(state, stack)
+    return None if pipeline is None or pipeline.spec.stack_config is None else pipeline.spec.stack_config.previews
+
+
+def list_previews(state: State, stack: str) -> list[Preview]:
+    """Return the previews of `stack`, with the newest request first."""
+    return sorted((row for row in state.previews.values() if row.stack == stack), key=lambda row: -row.request.number)
+
+
+def explain_exclusion(state: State, stack: str, request: PullRequest) -> str:
+    """Return why the settings of `stack` give `request` no preview; "" if they do."""
+    pipeline, settings = find_stack_pipeline(state, stack), find_settings(state, stack)
+    if pipeline is None or settings is None:
+        return f"stack {stack!r} has no previews"
+    if request.target != pipeline.spec.branch:
+        return f"the request is not for branch {pipeline.spec.branch}"
+    if request.is_fork and not settings.forks:
+        return "requests from forks get no previews"
+    return ""
+
+
+def find_expiry_s(state: State, preview: Preview) -> float | None:
+    """Return when the lifetime of a preview ends, in Unix seconds; None if it has ended, or is about to."""
+    settings = find_settings(state, preview.stack)
+    return None if settings is None or preview.status == "ended" else preview.since_s + duration_s(settings.lifetime)
+
+
+def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None, str]:
+    """Return the step that is due at the Unix time `now_s`, with the message of END and EXPLAIN."""
+    if preview.status != "ended":
+        if reason := explain_exclusion(state, preview.stack, preview.request):
+            return Step.END, reason
+        if now_s >= (find_expiry_s(state, preview) or NEVER):
+            return Step.END, "its lifetime is over"
+    if preview.status == "active":
+        return None, ""
+    if preview.has_namespace:
+        if find_stack_pipeline(state, preview.id) or (find_tenant(state, preview) and _has_objects(state, preview.id)):
+            return Step.EMPTY if now_s >= preview.retry_at_s else None, ""
+        # The tenant isolates the containers until they have ended.
+        if not (find_tenant(state, preview) and _has_containers(state, preview.id)):
+            return Step.RELEASE, ""
+    if preview.status == "ended":
+        return Step.FORGET if not preview.has_namespace and now_s >= preview.since_s + REMEMBERED_S else None, ""
+    reason = _WAITS_FOR_EARLIER if preview.has_namespace else _find_obstacle(state, preview)
+    if not reason:
+        return Step.START, ""
+    return None if reason == preview.message else Step.EXPLAIN, reason
+
+
+def find_due_s(state: State, preview: Preview, now_s: float) -> float:
+    """Return the next Unix time after `now_s` at which a step may be due although nothing else changes."""
+    times_s = (find_expiry_s(state, preview) or preview.since_s + REMEMBERED_S, preview.retry_at_s)
+    return min((at_s for at_s in times_s if at_s > now_s), default=NEVER)
+
+
+def find_tenant(state: State, preview: Preview) -> Tenant | None:
+    """Return the tenant that was made for `preview`; None if an admin has taken the namespace out of it."""
+    tenant = state.find_tenant(preview.id)
+    is_own = tenant is not None and tenant.id == preview.id and tenant.labels.get(PREVIEW_LABEL) == preview.stack
+    return tenant if is_own else None
+
+
+def _find_obstacle(state: State, preview: Preview) -> str:
+    """Return why a preview cannot start now; "" if it can."""
+    settings, home = find_settings(state, preview.stack), state.find_tenant(preview.stack)
+    assert settings is not None
+    if sum(row.stack == preview.stack and row.status == "active" for row in state.previews.values()) >= settings.limit:
+        return f"the limit of {settings.limit} is reached"
+    if home is not None and home.suspended:
+        return f"tenant {home.id!r} is suspended"
+    if home is not None and home.isolation_level == "hard":
+        return f"tenant {home.id!r} has nodes of its own, and a preview would run on others"
+    if settings.isolated and not any(map(state.filters_packets, state.nodes)):
+        return "its isolation needs the network between containers, which no node has; `isolated: false` goes without"
+    if _is_taken(state, preview.id):
+        return f"namespace {preview.id!r} is in use"
+    return ""
+
+
+def _is_taken(state: State, namespace: str) -> bool:
+    scope = f"namespace/{namespace}"
+    return (
+        namespace in state.tenants
+        or namespace in state.tenant_by_namespace
+        or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
+        or any(policy.namespace == namespace for policy in state.network_policies.values())
+        or _has_objects(state, namespace)
+    )
+
+
+def list_keys(state: State, table: str, namespace: str) -> list[str]:
+    """Return the sorted keys of the rows of `table` that are in `namespace`."""
+    return sorted(key for key in getattr(state, table) if find_namespace(state, table, key) == namespace)
+
+
+def _has_objects(state: State, namespace: str) -> bool:
+    has_images = any(row.namespace == namespace and row.digest for row in state.cluster_images.values())
+    return has_images or any(list_keys(state, table, namespace) for table in (*NAMED_TABLES, "kept_copies"))
+
+
+def _has_containers(state: State, namespace: str) -> bool:
+    """Return whether a ready node has containers of `namespace`. A lost node must not hold up the next preview."""
+    ready = (node.id for node in state.nodes.values() if node.status is NodeStatus.READY)
+    tasks = (task for node_id in ready for task in state.list_node_tasks(node_id))
+    return any(state.specs[task.app, task.revision].namespace == namespace for task in tasks)
+
+
+def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
+    """Return the pipeline `known` of `preview` with the settings and the owner that follow from those of `parent`.
+
+    It keeps the logins for the git server, which only nodes read, and gets no other secret or variable of `parent`.
+    """
+    spec, request = parent.spec, preview.request
+    assert spec.stack_config is not None
+    settings = spec.stack_config.previews
+    assert settings is not None
+    domain, port = f"{preview.id}.{settings.domain}", get_domain_ports(state)[1]
+    url = f"https://{domain}" if port == 443 else f"https://{domain}:{port}"
+    about = {"HIVEMIND_PREVIEW": str(request.number), "HIVEMIND_PREVIEW_DOMAIN": domain, "HIVEMIND_PREVIEW_URL": url}
+    stack = PipelineStack(
+        path=spec.stack_config.path,
+        files=settings.files or spec.stack_config.files,
+        profiles=settings.profiles or spec.stack_config.profiles,
+        format=spec.stack_config.format,
+        variables=about | settings.variables,
+        variables_secret=None if request.is_fork else settings.variables_secret,
+    )
+    build = replace(spec.build_config, build_args={})
+    if request.is_fork:
+        # Its files could name another repository of the server, which would then be read with the login.
+        build = replace(build, submodules=False, lfs=False)
+    own = replace(
+        spec,
+        branch=request.branch if is_ref(request.branch) else spec.branch,
+        poll_interval=None,
+        trigger_config=PipelineTriggers(),
+        build_config=build,
+        steps=[replace(step, env={}, secrets=[]) for step in spec.steps],
+        webhook_url="",
+        webhook_secret=None,
+        stack_config=stack,
+    )
+    link = PreviewLink(stack=preview.stack, number=request.number, url=url)
+    return replace(
+        known,
+        spec=own,
+        owner=parent.owner,
+        author_rights="namespaces",
+        pinned_host_key=parent.pinned_host_key or known.pinned_host_key,
+        preview_of=link,
+    )

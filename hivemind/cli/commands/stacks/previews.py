@@ -1,0 +1,120 @@
+"""``hivemind stack previews …``"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.commands.access.tenant import add_quota_options, make_quotas
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.output.printing import show
+from hivemind.cli.specs.app_spec import get_mapping, pick_given
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.templates.rows import list_options
+from hivemind.client.address import path_part
+
+_COLUMNS = {
+    "NUMBER": "number",
+    "NAME": "name",
+    "STATUS": "status",
+    "COMMIT": "commit_hash",
+    "URLS": "urls",
+    "TITLE": "title",
+    "MESSAGE": "message",
+}
+
+
+@click.group()
+def previews() -> None:
+    """Give each pull request of a stack's repository a copy of the stack."""
+
+
+@previews.command("ls")
+@click.argument("name")
+@list_options(_COLUMNS, readable=lambda row: {**row, "commit_hash": row["commit_hash"][:10]})
+def list_previews(session: Session, name: str) -> list[dict[str, Any]]:
+    """List the previews of a stack, with the newest request first."""
+    return fetch_all_rows(session, f"/stacks/{path_part(name)}/previews", "previews")
+
+
+@previews.command()
+@click.argument("name")
+@click.option("--domain", help="Previews get names one level below it, such as shop-pr-7.DOMAIN.")
+@click.option("--app", metavar="SERVICE", help="The service that gets this name (default: the first with a domain).")
+@click.option("--limit", type=int, help="How many previews may exist at a time (default: 5).")
+@click.option("--lifetime", metavar="TIME", help="How long a preview stays after its latest commit (default: 7d).")
+@click.option("--forks/--no-forks", default=None, help="Whether requests from forks get previews (default: no).")
+@click.option("--isolated/--no-isolated", default=None, help="Whether previews reach no other apps (default: yes).")
+@click.option("--file", "-f", "files", multiple=True, help="A file in place of those of the stack (repeatable).")
+@click.option("--profile", "profiles", multiple=True, help="A profile in place of those of the stack (repeatable).")
+@click.option(
+    "--variable", "variables", multiple=True, metavar="KEY=VALUE", help="Set a variable; KEY- removes it (repeatable)."
+)
+@click.option("--variables-secret", metavar="NAME", help="Secret with variables in the form of a .env file.")
+@add_quota_options
+@pass_session
+def enable(session: Session, name: str, /, **options: Any) -> None:
+    """Turn previews on, or change their settings. When a preview ends, its volumes are deleted, too."""
+    settings = _fetch_settings(session, name)
+    wanted = _overlay(get_mapping(settings["stack_config"], "previews"), options)
+    if "domain" not in wanted:
+        raise click.UsageError("--domain is required: the stack has no previews yet")
+    _save(session, name, settings, wanted)
+    show(session.output, {"name": name, "message": f"Pull requests get previews below {wanted['domain']}"})
+    print_remark(f"note: the repository's webhook must send pull requests, and *.{wanted['domain']} lead to the nodes")
+
+
+def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings `before` with the given options. An empty text removes a setting."""
+    # Here, so that other commands do not load the model.
+    import msgspec
+
+    from consensus.model.preview import DEFAULT_QUOTAS
+
+    plain = ("domain", "app", "limit", "lifetime", "forks", "isolated", "variables_secret")
+    wanted = {**before, **pick_given(options, plain), "variables": dict(get_mapping(before, "variables"))}
+    wanted |= {field: list(filter(None, options[field])) for field in ("files", "profiles") if options[field]}
+    for text in options["variables"]:
+        if text.endswith("-") and "=" not in text:
+            wanted["variables"].pop(text[:-1], None)
+        else:
+            wanted["variables"].update([parse_pair("--variable", text)])
+    if quotas := make_quotas(options):
+        wanted["quotas"] = {**before.get("quotas", msgspec.to_builtins(DEFAULT_QUOTAS)), **quotas}
+    return {field: value for field, value in wanted.items() if value not in ("", None)}
+
+
+@previews.command()
+@click.argument("name")
+@pass_session
+def disable(session: Session, name: str) -> None:
+    """Turn previews off. Those that exist are deleted with their volumes."""
+    _save(session, name, _fetch_settings(session, name), None)
+    show(session.output, {"name": name, "message": "Previews turned off"})
+
+
+@previews.command("rm")
+@click.argument("name")
+@click.argument("number", type=int)
+@pass_session
+def remove(session: Session, name: str, number: int) -> None:
+    """Delete the preview of a request with its volumes. The request's next commit starts it again."""
+    answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/previews/{number}"))
+    show(session.output, answer.data)
+
+
+def _fetch_settings(session: Session, name: str) -> dict[str, Any]:
+    """Return the settings of the stack's pipeline."""
+    if session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")).get("source") is None:
+        raise click.ClickException(f"stack {name!r} follows no repository: deploy it with --repository first")
+    return dict(replace(session, namespace=name).ask(lambda client: client.get(f"/cicd/pipelines/{path_part(name)}")))
+
+
+def _save(session: Session, name: str, settings: dict[str, Any], wanted: dict[str, Any] | None) -> None:
+    """Write the pipeline, not the stack's source, which would deploy the stack and so undo a rollback."""
+    body = {**settings, "stack_config": {**settings["stack_config"], "previews": wanted}}
+    replace(session, namespace=name).ask(lambda client: client.put(f"/cicd/pipelines/{path_part(name)}", body))

@@ -1,0 +1,22 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of previews."""
+
+from __future__ import annotations
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+from hivemind.client.models import Page, Scalar
+
+
+class SyncPreviewMethods(SyncOperations):
+    """The operations of previews."""
+
+    def previews(self, name: str, **query: Scalar) -> Page[models.Preview]:
+        """List the previews of a stack's pull requests, newest first. Ended ones are listed for 30 days."""
+        return self.list_of(f"/stacks/{path_part(name)}/previews", "previews", models.Preview, query)
+
+    def end_preview(self, name: str, number: str) -> models.Done:
+        """End a preview, and delete its objects with their data. The request's next commit starts it again."""
+        return typed(self.delete(f"/stacks/{path_part(name)}/previews/{path_part(number)}"), models.Done)

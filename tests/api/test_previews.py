@@ -1,0 +1,382 @@
+"""Previews of pull requests, from the webhook to the deletion of their objects."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+
+from api.formats.pull_request_hooks import parse_pull_request
+from consensus import commands
+from consensus.log.features import LEVEL
+from consensus.model.commit_status import CommitStatus
+from consensus.model.pipeline_run import RunState
+from consensus.model.preview import REMEMBERED_S, name_preview
+from consensus.outcomes import Refusal
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.store.tables import NAMESPACED_TABLES, find_namespace
+from hivemind.orchestrator import previews
+from runtime.pipelines.notice import commit_status
+from tests.api.conftest import NOW_S
+
+A, B, C = "a" * 40, "b" * 40, "c" * 40
+SETTINGS = {"domain": "preview.example.com", "isolated": False}
+PIPELINE = "/cicd/pipelines/shop?namespace=shop"
+PROJECT = {
+    "services": {
+        "db": {
+            "image": "postgres",
+            "ports": [{"target": 5432, "published": "5432"}],
+            "volumes": [{"type": "volume", "source": "data", "target": "/data"}],
+            "secrets": [{"source": "password"}],
+        },
+        "web": {
+            "image": "nginx:1",
+            "ports": [{"target": 80, "published": "8080"}],
+            "configs": [{"source": "settings", "target": "/etc/web.toml"}],
+        },
+    },
+    "volumes": {"data": {}},
+    "secrets": {"password": {"content": "pw"}},
+    "configs": {"settings": {"content": "a = 1"}},
+}
+
+
+def github(number=7, commit=A, *, state="open", after_s=0, head=1, label="cart", target="main", **more):
+    """The fields of an event of GitHub and Gitea."""
+    request = {
+        "number": number,
+        "state": state,
+        "title": "Add a cart",
+        "updated_at": datetime.fromtimestamp(int(NOW_S) + after_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "head": {"ref": "cart", "sha": commit, "label": label, "repo": head and {"id": head}},
+        "base": {"ref": target, "sha": "0" * 40, "repo": {"id": 1}},
+    }
+    return {"action": "any", "number": number, "pull_request": request | more, "review": None}
+
+
+class Shop:
+    """The stack `shop` with previews, its git server, and the leader."""
+
+    def __init__(self, world, admin):
+        self.world, self.admin = world, admin
+
+    @property
+    def state(self):
+        return self.world.fsm.state
+
+    def describe(self, settings):
+        stack = {"variables": {"KEY": "real"}, "variables_secret": "production", "previews": settings}
+        step = {"name": "test", "image": "x", "command": "true", "secrets": [{"name": "production"}]}
+        source = {"repository_url": "https://git.example/ann/shop", "repository_secret": "token", "steps": [step]}
+        return {"name": "shop", "namespace": "shop", "stack_config": stack, **source}
+
+    async def open(self):
+        for name in ("token", "production", "staging"):
+            await self.must("POST", "/security/secrets/create", {"name": name, "namespace": "shop", "value": "A=1"})
+        await self.must("POST", "/cicd/pipelines", self.describe(SETTINGS))
+        self.hook = await self.must("POST", "/cicd/pipelines/shop/webhook?namespace=shop")
+        return self
+
+    async def must(self, method, path, body=None):
+        status, data = await self.admin.send(method, path, body)
+        assert status < 400, data
+        return data
+
+    async def configure(self, **settings):
+        await self.must("PUT", PIPELINE, self.describe(SETTINGS | settings))
+
+    async def send(self, event):
+        path = self.hook["path"].removeprefix("/api")
+        status, body, _ = await self.admin.request("POST", path, event, **{"X-Gitlab-Token": self.hook["secret"]})
+        assert status == 202, body
+        return body["data"]
+
+    async def settle(self):
+        """Act as the leader, and as the node that removes the containers of deleted apps."""
+        for _ in range(10):
+            gone = [task.id for task in self.state.tasks.values() if task.app not in self.state.apps]
+            await self.world.propose(commands.ReportTasks("node-1", [], gone))
+            if not await self.lead():
+                return
+        raise AssertionError("the leader does not come to rest")
+
+    async def lead(self):
+        due, _ = previews.plan(self.state, self.world.clock())
+        for command in due:
+            assert not isinstance(await self.world.propose(command), Refusal)
+        return due
+
+    async def list(self):
+        await self.settle()
+        return {row["number"]: row for row in (await self.admin.get("/stacks/shop/previews"))["previews"]}
+
+    async def list_statuses(self):
+        return {number: row["status"] for number, row in (await self.list()).items()}
+
+    def list_rows(self, namespace):
+        rows = ((table, key) for table in NAMESPACED_TABLES for key in getattr(self.state, table))
+        return sorted(row for row in rows if find_namespace(self.state, *row) == namespace and row[0] != "previews")
+
+    async def wait(self, seconds):
+        self.world.clock.now_s += seconds
+        self.admin.headers = await self.world.login()
+
+
+@pytest.fixture
+async def world(make_world):
+    made = make_world()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+@pytest.fixture
+async def shop(world, admin):
+    return await Shop(world, admin).open()
+
+
+async def test_a_request_has_a_preview_beside_production_until_its_merge(shop, world):
+    await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})
+    production = shop.list_rows("shop")
+    run_id = (await shop.send(github()))["run_id"]
+    assert shop.state.pipeline_runs[run_id].commit.hash == A
+
+    await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
+    await world.run([task.id for task in shop.state.list_app_tasks("shop-pr-7/web")])
+    await world.propose(commands.EndPipelineRun(run_id, 0))
+    row = (await shop.list())[7]
+    assert (row["status"], row["urls"]) == ("deployed", ["https://shop-pr-7.preview.example.com"])
+    web, db = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "db"))
+    assert [(route.port, route.tls) for route in web.routes] == [(80, "auto")]
+    assert (web.published_ports, db.published_ports, db.routes) == ([], [], [])
+
+    await shop.send(github(state="closed", after_s=9, merged_at="2020-01-01T00:00:00Z"))
+    while await shop.lead():
+        pass
+    assert "shop-pr-7" in shop.state.tenants, "its container still runs, and must stay isolated"
+    row = (await shop.list())[7]
+    assert (row["status"], row["message"]) == ("ended", "the request was merged")
+    assert (shop.list_rows("shop-pr-7"), list(shop.state.tenants)) == ([], [])
+    assert shop.list_rows("shop") == production
+
+
+async def test_a_preview_has_no_secret_or_variable_of_production(shop):
+    await shop.configure(variables={"MODE": "test"}, variables_secret="staging", forks=True)
+    await shop.send(github(7))
+    await shop.send(github(8, head=2))
+    own, fork = (find_stack_pipeline(shop.state, f"shop-pr-{number}") for number in (7, 8))
+    assert own.spec.secrets == {"repository_secret": "token", "stack_config.variables_secret": "staging"}
+    assert fork.spec.secrets == {"repository_secret": "token"}
+    assert (own.spec.build_config.submodules, fork.spec.build_config.submodules) == (True, False)
+    assert own.spec.stack_config.variables == {
+        "MODE": "test",
+        "HIVEMIND_PREVIEW": "7",
+        "HIVEMIND_PREVIEW_DOMAIN": "shop-pr-7.preview.example.com",
+        "HIVEMIND_PREVIEW_URL": "https://shop-pr-7.preview.example.com",
+    }
+    assert (own.author_rights, own.secret_namespace) == ("namespaces", "shop")
+
+    path = "/cicd/pipelines/shop-pr-7"
+    other = {"name": "shop-pr-7", "repository_url": "https://other.example/x", "stack_config": {}}
+    for request in (("PUT", path, other), ("DELETE", path), ("POST", f"{path}/webhook")):
+        status, error = await shop.admin.send(*request)
+        assert (status, "follows that stack's settings" in error["message"]) == (409, True)
+
+
+async def test_the_status_of_the_commit_links_to_the_preview(shop):
+    run_id = (await shop.send(github()))["run_id"]
+    run = shop.state.pipeline_runs[run_id]
+    pipeline, target = shop.state.pipelines[run.pipeline], CommitStatus(type="gitea")
+    body = json.loads(commit_status(pipeline, replace(run, status=RunState.SUCCESS), A, target, "token").body)
+    assert (body["context"], body["target_url"]) == ("hivemind/shop/preview", "https://shop-pr-7.preview.example.com")
+
+
+async def test_the_domains_and_volumes_of_production_are_replaced(shop):
+    def serve(*routes, **more):
+        return {"image": "x", "expose": ["80"], "x-hivemind": {"routes": list(routes)}, **more}
+
+    mounts = [{"type": "volume", "source": name, "target": f"/{name}"} for name in ("files", "old")]
+    services = {
+        "api": serve({"domain": "api.example.com", "port": 80, "tls": "bought"}, volumes=mounts),
+        "web": serve(
+            {"domain": "www.example.com", "redirect": "https://example.com"},
+            {"domain": "example.com", "port": 80, "tls": "off"},
+            {"domain": "*.example.com", "port": 80},
+        ),
+    }
+    nfs = {"driver_opts": {"type": "nfs", "o": "addr=nas.example", "device": ":/shop"}}
+    await shop.configure(app="web")
+    await shop.send(github())
+    project = {"services": services, "volumes": {"files": nfs, "old": {"external": True}}}
+    await shop.must("PUT", "/stacks/shop-pr-7", {"compose": project})
+    routes = [route for _, app in sorted(shop.state.apps.items()) for route in app.spec.routes]
+    assert [(route.address, route.redirection and route.redirection.to) for route in routes] == [
+        ("https://shop-pr-7-api.preview.example.com/", None),
+        ("https://shop-pr-7-www.preview.example.com/", "https://shop-pr-7.preview.example.com"),
+        ("https://shop-pr-7.preview.example.com/", None),
+    ]
+    assert [(row.namespace, row.type, row.server) for row in shop.state.volumes.values()] == [
+        ("shop-pr-7", "local", None)
+    ] * 2
+
+
+async def test_a_preview_keeps_within_its_quota(shop):
+    await shop.send(github())
+    await shop.configure(quotas={"max_containers": 1})
+    status, error = await shop.admin.send("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
+    assert (status, "exceeds a quota" in error["message"]) == (409, True)
+
+
+@pytest.mark.parametrize(
+    ("story", "expected"),
+    [
+        ([(A, "open", 0), (B, "open", 1), (C, "open", 2)], ("deploying", C)),
+        ([(A, "open", 0), (B, "open", 5), (B, "closed", 5)], ("ended", B)),
+        ([(A, "open", 0), (A, "closed", 1), (A, "open", 2)], ("deploying", A)),
+    ],
+)
+async def test_the_order_and_repetition_of_deliveries_do_not_matter(shop, story, expected):
+    await shop.configure(limit=100)
+    for number, events in enumerate(itertools.permutations(story), 1):
+        for commit, state, after_s in (*events, *story[::-1]):
+            await shop.send(github(number, commit, state=state, after_s=after_s))
+    assert {(row["status"], row["commit_hash"]) for row in (await shop.list()).values()} == {expected}
+
+
+async def test_a_repeated_delivery_within_one_second_deploys_no_earlier_commit(shop):
+    runs = [(await shop.send(github(commit=commit)))["run_id"] for commit in (A, B, A, B)]
+    assert [run is not None for run in runs] == [True, True, False, False]
+
+
+async def test_after_its_lifetime_only_a_new_commit_starts_a_preview_again(shop):
+    await shop.configure(lifetime="1h")
+    await shop.send(github())
+    assert previews.plan(shop.state, NOW_S) == ([], NOW_S + 3600)
+    await shop.wait(3600)
+    assert (await shop.list())[7]["message"] == "its lifetime is over"
+    await shop.send(github(after_s=3700, title="Another title"))
+    assert await shop.list_statuses() == {7: "ended"}
+    await shop.send(github(commit=B, after_s=3800))
+    assert await shop.list_statuses() == {7: "deploying"}
+
+    await shop.must("DELETE", "/stacks/shop/previews/7")
+    await shop.settle()
+    await shop.wait(REMEMBERED_S + 3600)
+    assert await shop.list() == {}
+    assert (await shop.send(github(commit=B, after_s=3800)))["message"] == "Ignored: the event is too old"
+
+
+async def test_previews_beyond_the_limit_wait_for_a_place(shop):
+    await shop.configure(limit=1)
+    await shop.send(github(1))
+    assert (await shop.send(github(2)))["message"] == "Preview shop-pr-2 is waiting: the limit of 1 is reached"
+    await shop.send(github(1, state="closed"))
+    assert await shop.list_statuses() == {1: "ended", 2: "deploying"}
+
+
+@pytest.mark.parametrize(
+    ("event", "reason"),
+    [
+        (github(head=2), "forks"),
+        (github(head=None), "forks"),
+        (github(label=""), "forks"),
+        (github(target="release"), "not for branch main"),
+        (github() | {"comment": {"body": "Fine"}}, "no push"),
+    ],
+)
+async def test_other_requests_get_no_preview(shop, event, reason):
+    assert reason in (await shop.send(event))["message"]
+    assert not shop.state.previews
+
+
+@pytest.mark.parametrize("change", ["forks", "previews", "stack"])
+async def test_a_preview_ends_when_the_settings_no_longer_allow_it(shop, change):
+    await shop.configure(forks=True)
+    await shop.send(github(head=2))
+    if change == "stack":
+        await shop.must("DELETE", PIPELINE)
+    else:
+        await shop.must("PUT", PIPELINE, shop.describe(SETTINGS if change == "forks" else None))
+    assert await shop.list_statuses() == {7: "ended"}
+    assert (shop.list_rows("shop-pr-7"), list(shop.state.tenants)) == ([], [])
+
+
+async def test_a_namespace_that_is_in_use_is_neither_taken_nor_emptied(shop):
+    await shop.must("POST", "/volumes/create", {"name": "mine", "namespace": "shop-pr-7"})
+    assert "namespace 'shop-pr-7' is in use" in (await shop.send(github()))["message"]
+    await shop.send(github(state="closed"))
+    await shop.settle()
+    assert shop.list_rows("shop-pr-7") == [("volumes", "shop-pr-7/mine")]
+
+
+async def test_a_namespace_that_an_admin_has_taken_over_is_not_emptied(shop):
+    await shop.send(github())
+    await shop.must("POST", "/volumes/create", {"name": "mine", "namespace": "shop-pr-7"})
+    await shop.must("DELETE", "/tenants/shop-pr-7/namespaces/shop-pr-7")
+    await shop.send(github(state="closed"))
+    assert await shop.list_statuses() == {7: "ended"}
+    assert (shop.list_rows("shop-pr-7"), list(shop.state.tenants)) == ([("volumes", "shop-pr-7/mine")], [])
+
+
+async def test_a_preview_that_cannot_be_isolated_waits(shop):
+    await shop.configure(isolated=True)
+    assert "needs the network between containers" in (await shop.send(github()))["message"]
+    assert not shop.state.tenants
+
+
+async def test_a_member_of_a_tenant_cannot_turn_previews_on(shop, make_client):
+    await shop.must("POST", "/tenants", {"name": "red", "namespaces": ["shop"], "owner_id": "vera"})
+    vera = make_client(shop.world, await shop.world.login("vera"))
+    status, error = await vera.send("PUT", PIPELINE, shop.describe(SETTINGS))
+    assert (status, error["message"].startswith("stack_config.previews: ")) == (403, True)
+
+
+async def test_a_viewer_cannot_end_a_preview(shop, make_client):
+    await shop.send(github())
+    vera = make_client(shop.world, await shop.world.login("vera"))
+    assert (await vera.send("DELETE", "/stacks/shop/previews/7"))[0] == 403
+    assert await shop.list_statuses() == {7: "deploying"}
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"domain": "*.example.com"},
+        {"domain": "https://example.com"},
+        {"lifetime": "0s"},
+        {"files": ["../../etc/passwd"]},
+        {"variables_secret": "production"},
+        {"variables_secret": "token"},
+        {"variables_secret": "missing"},
+        {"quotas": {"memory_limit": "much"}},
+    ],
+)
+async def test_bad_settings_are_refused_by_their_field(shop, settings):
+    status, error = await shop.admin.send("PUT", PIPELINE, shop.describe(SETTINGS | settings))
+    assert status == 400
+    assert f"stack_config.previews.{next(iter(settings))}" in error["message"]
+
+
+@pytest.mark.parametrize("time", ["2025-01-02 03:04:05 UTC", "2025-01-02T03:04:05.000Z", "2025-01-02 04:04:05 +0100"])
+@pytest.mark.parametrize(("state", "source"), [("opened", 1), ("merged", 2), ("closed", None)])
+def test_the_events_of_gitlab_are_read(time, state, source):
+    about = {"iid": 3, "state": state, "source_branch": "cart", "target_branch": "main", "updated_at": time}
+    about |= {"source_project_id": source, "target_project_id": 1, "last_commit": {"id": A}}
+    request = parse_pull_request({}, json.dumps({"object_kind": "merge_request", "object_attributes": about}).encode())
+    assert (request.number, request.commit, request.changed_at_s) == (3, A, 1735787045)
+    assert (request.state, request.is_fork) == (state.replace("opened", "open"), source != 1)
+
+
+@pytest.mark.parametrize("event", [github(commit="--upload-pack=x"), github(0), github(updated_at="2025-01-02"), []])
+def test_a_broken_event_is_refused(event):
+    with pytest.raises(ValueError, match="xpected"):
+        parse_pull_request({}, json.dumps(event).encode())
+
+
+def test_the_names_of_previews_are_distinct_labels_of_domains():
+    names = {name_preview(stack, 12345) for stack in ("a-b", "a.b", "a_b", "x" * 62, "x" * 63)}
+    assert len(names) == 5
+    assert all(len(name) <= 63 and name.replace("-", "").isalnum() for name in names)
