@@ -12,6 +12,7 @@ from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
 from api.views.reboot import RebootBody
 from api.views.replication import ReplicationView, VolumeCopyView
+from api.views.stack_source import StackSourceBody
 from consensus.model.alert_receiver import AlertReceiver, Silence
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_provider import CloudProvider
@@ -217,6 +218,7 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     AppSpec: _APP,
     JobSpec: _JOB,
     PipelineSpec: _PIPELINE,
+    StackSourceBody: {"repository_url": "https://github.com/user/repo", "stack_config": {"path": "deploy"}},
     NetworkPolicy: _POLICY,
     NamespaceItem: _NAMESPACE,
     VulnerabilityException: _EXCEPTION,

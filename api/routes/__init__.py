@@ -8,7 +8,7 @@ tenant_contents.py   the operations that delete everything in a tenant's namespa
 top_level_domains.py  tells which names of namespaces would hide public or local domains from containers
 
 apps.py              apps; deployments.py: their changes and history; app_requests.py: the requests to their domains
-stacks.py            compose projects; manifests.py: Kubernetes manifests
+stacks.py            compose projects; git_stacks.py: their repositories; manifests.py: Kubernetes manifests
 helm.py              releases of Helm charts; helm_charts.py: charts; helm_repositories.py: their repositories
 jobs.py              jobs and their runs; pipelines.py: pipelines and their runs
 previews.py          previews of pull requests

@@ -39,6 +39,8 @@ from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_drift import list_members
 from consensus.store.state import State
 
 
@@ -114,7 +116,7 @@ async def deploy_stack(call: Call) -> Response:
     stopped, or have exited or failed, start again.
     """
     body = await call.decode_body(StackBody)
-    name = _name(call.path["stack_name"])
+    name = parse_stack_name(call.path["stack_name"])
     # In a thread, because hundreds of services take longer than the event loop may be held.
     objects = await trio.to_thread.run_sync(_wanted, body.compose, name, _traefik(call.state, name))
     if not (objects.apps or objects.refusals):
@@ -127,6 +129,11 @@ async def deploy_stack(call: Call) -> Response:
     )
     # Only now: the deploy has checked that the user may mount paths of nodes.
     warnings += await warn_of_node_paths(call, objects.apps.values())
+    if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
+        warnings.append(
+            f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
+            " ends that"
+        )
     message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
     return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=[*done.warnings, *warnings]))
 
@@ -149,7 +156,8 @@ def _wanted(compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
     return translate_project(project, stack, proxy=proxy)
 
 
-def _name(text: str) -> str:
+def parse_stack_name(text: str) -> str:
+    """Raises InvalidRequest."""
     try:
         return msgspec.convert(text, Name)
     except msgspec.ValidationError:
@@ -161,7 +169,7 @@ def _name(text: str) -> str:
 async def read_compose_file(call: Call) -> Response:
     """Read a compose file, without deploying it."""
     body = await call.decode_body(ComposeFiles)
-    name = _name(call.path["stack_name"])
+    name = parse_stack_name(call.path["stack_name"])
     state, present = call.state, {}
     # Only those who may deploy the stack learn what it has.
     if call.identity.reach(SEE_ENV).holds(name):
@@ -186,12 +194,18 @@ async def get_stack_file(call: Call) -> Response:
 
 
 async def delete_stack(call: Call) -> Response:
-    """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay."""
+    """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
+
+    A stack from a repository stops following it, and loses its jobs, too.
+    """
     name, apps = call.path["stack_name"], _apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
+    detachment = plan_detachment(call.state, name)
+    jobs = [spec.name for kind, spec in list_members(call.state, name) if detachment and kind == "job"]
+    names += [f"jobs/{short(key)}" for key in jobs]
     if call.query.boolean("volumes"):
         volumes = list_own_volumes(call, name)
-        refuse_other_users(call.state, volumes, {app.name for app in apps})
+        refuse_other_users(call.state, volumes, {*(app.name for app in apps), *jobs})
         names += [f"volumes/{short(key)}" for key in volumes]
     more, _ = await plan_storage(call, name, None)
     # `force`, because the containers of the apps still end.
@@ -199,8 +213,15 @@ async def delete_stack(call: Call) -> Response:
         Operation("DELETE", f"/{each}?namespace={name}{'&force=true' if each.startswith('volumes/') else ''}")
         for each in names
     ]
-    await run_atomically(call, [*operations, *more.values()], titles=[*names, *more])
+    await run_atomically(call, [*detachment.values(), *operations, *more.values()], titles=[*detachment, *names, *more])
     return Response(Message(name=name, message="Stack deleted successfully"))
+
+
+def plan_detachment(state: State, stack: str) -> dict[str, Operation]:
+    """Return the operation that ends the following of a repository, by its title; none for other stacks."""
+    if find_stack_pipeline(state, stack) is None:
+        return {}
+    return {f"pipeline {stack}": Operation("DELETE", f"/cicd/pipelines/{stack}?namespace={stack}")}
 
 
 async def stop_stack(call: Call) -> Response:

@@ -15,7 +15,7 @@ overlay.py         the overlay network
 pipeline.py        pipelines; pipeline_run.py: their runs
 preview.py         previews of pull requests
 service.py         services
-stack.py           stacks
+stack.py           stacks; stack_source.py: the repositories that they follow
 tenant.py          tenants and their use
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions

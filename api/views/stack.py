@@ -1,4 +1,4 @@
-"""Stacks, which are the apps with the same label ``hivemind.stack``."""
+"""Stacks, which are the apps with the same label ``hivemind.stack``, and the repository that they may follow."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct, field
 
 from api.views.app import AppItem, app_item
+from api.views.stack_source import StackSource, describe_source
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.queries.first_start import find_proven_at_s
+from consensus.queries.git_stacks import find_stack_pipeline, list_git_stacks
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -29,8 +31,10 @@ class StackItem(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
             Stopped apps count only if no app runs: then it is ``scaled_down``.
+            A stack from a repository without apps is ``deploying``, ``failed`` or ``empty``, by its last run.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
+        source: the git repository that it follows; null if it follows none.
     """
 
     name: str
@@ -39,6 +43,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
     status: str
     updated_at: str
     failed_updates: list[str] = field(default_factory=list)
+    source: StackSource | None = None
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
@@ -61,8 +66,11 @@ _UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
-    """The apps of each stack, by name. A label counts only in the namespace that it names."""
-    stacks: dict[str, list[App]] = {}
+    """The apps of each stack, by name. A label counts only in the namespace that it names.
+
+    A stack that follows a repository exists without apps, too, such as before its first deploy.
+    """
+    stacks: dict[str, list[App]] = {name: [] for name in list_git_stacks(state)}
     for key in sorted(state.apps):
         app = state.apps[key]
         stack = app.spec.labels.get(LABEL)
@@ -101,7 +109,24 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     return [each for _, each in sorted(newest.items()) if is_current(each)]
 
 
+def _describe_empty_stack(state: State, name: str, source: StackSource | None) -> StackDetail:
+    pipeline, run = find_stack_pipeline(state, name), None if source is None else source.last_run
+    by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
+    return StackDetail(
+        name=name,
+        apps=0,
+        running_apps=0,
+        status=by_run.get("" if run is None else run.status, "empty"),
+        updated_at=format_utc(0.0 if pipeline is None else pipeline.updated_at_s),
+        services=[],
+        source=source,
+    )
+
+
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
+    source = describe_source(state, name)
+    if not apps:
+        return _describe_empty_stack(state, name, source)
     files = find_files_secret(state, name)
     stored_at_s = 0.0 if files is None else files.updated_at_s
     deployments = _list_last_deployments(state, apps, stored_at_s)
@@ -121,6 +146,7 @@ def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, dep
         failed_updates=[short(app.name) for app in apps if app.failed_rollout in ids],
         deployed_at=format_utc(deployed_at_s),
         deployment_ids=ids,
+        source=source,
         watched_apps=[short(app.name) for app in new if now_s < find_proven_at_s(state, app, now_s, deploy_watch_s)],
     )
 

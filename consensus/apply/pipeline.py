@@ -170,6 +170,9 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
     if pipeline.preview_of is not None:
         # The branch of a fork is not in the repository.
         return begin(draft, pipeline, "manual", Commit(hash=pipeline.newest))
+    if command.tag and pipeline.spec.stack_config is not None and not pipeline.spec.triggers.takes_tag(command.tag):
+        # The run has the owner's rights, and a tag may be of a commit that the owner has never accepted.
+        return invalid(f"tag: expected one that stack {pipeline.namespace!r} follows, got {command.tag!r}")
     return begin(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
 
 

@@ -39,9 +39,11 @@ from consensus.model.pipeline_run import (
     ReachedStep,
     RunState,
 )
+from consensus.model.pipeline_stack import DeployedCommit
 from consensus.model.secret import SecretAccess
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
 from consensus.queries.namespaces import map_homes
+from consensus.queries.stack_drift import take_fingerprints
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
 
@@ -163,7 +165,20 @@ def end_as(draft: Draft, run: PipelineRun, status: RunState, message: str) -> Do
         _raise_alert(draft, ended)
     elif status is RunState.SUCCESS:
         resolve_alert(draft, run.pipeline)
+        _record_stack(draft, ended)
     return Done()
+
+
+def _record_stack(draft: Draft, run: PipelineRun) -> None:
+    """Note what the successful `run` has deployed, if its pipeline is that of a stack."""
+    pipeline = draft.state.pipelines[run.pipeline]
+    if pipeline.spec.stack_config is None or run.commit is None:
+        return
+    objects = take_fingerprints(draft.state, pipeline.namespace)
+    deployed = DeployedCommit(
+        commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
+    )
+    draft.put(replace(pipeline, deployed=deployed))
 
 
 def _raise_alert(draft: Draft, run: PipelineRun) -> None:

@@ -202,6 +202,8 @@ UNIDENTIFIED_ARCHIVES = 4
 """From this level on, scans record the Java archives that they could not identify."""
 CERTIFICATE_DIRECTORIES = 4
 """From this level on, certificates record their ACME server, and only new values of settings end their pauses."""
+GIT_STACKS = 4
+"""From this level on, a pipeline can deploy a stack."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -409,6 +411,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (PipelineSpec, "stack_config"): 4,
     (Pipeline, "owner"): 4,
     (Pipeline, "preview_of"): 4,
+    (Pipeline, "deployed"): GIT_STACKS,
     (UpdatePipeline, "owner"): 4,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,

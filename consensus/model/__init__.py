@@ -35,6 +35,7 @@ network.py           the overlay
 address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
+pipeline_stack.py    a stack as the target of a pipeline
 pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them
 ssh.py               SSH addresses of repositories, and host keys
 preview.py           previews of pull requests

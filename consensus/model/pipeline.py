@@ -14,7 +14,7 @@ from consensus.model.commit_status import CommitStatus
 from consensus.model.container import image_problems
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.pipeline_cache import PipelineCache
-from consensus.model.pipeline_stack import PipelineOwner, PipelineStack
+from consensus.model.pipeline_stack import DeployedCommit, PipelineOwner, PipelineStack
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
@@ -281,6 +281,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         pinned_host_key: the key that its SSH server showed at the first connection.
         owner: of a pipeline that deploys a stack; otherwise None.
         preview_of: set if it deploys the preview of a pull request. Its spec then follows that of the original stack.
+        deployed: the commit that the pipeline of a stack has last deployed with success.
     """
 
     name: str
@@ -297,6 +298,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     pinned_host_key: PinnedHostKey | None = None
     owner: PipelineOwner | None = None
     preview_of: PreviewLink | None = None
+    deployed: DeployedCommit | None = None
 
     @property
     def secret_namespace(self) -> str:

@@ -9,7 +9,9 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.container import env_problems
 from consensus.model.namespace import Name
+from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_step import inner_path_problems, variable_problems
 from consensus.model.preview import PreviewSettings
 
@@ -55,7 +57,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield f"profiles[{i}]", f"expected the name of a profile, got {profile!r}"
         if self.profiles and self.format not in ("auto", "compose"):
             yield "profiles", f"expected none with the format {self.format}: only compose files have profiles"
-        yield from variable_problems("variables", self.variables)
+        yield from env_problems("variables", self.variables)
         yield from variable_problems("secret_variables", self.secret_variables)
         for name in sorted(self.variables.keys() & self.secret_variables.keys()):
             yield f"secret_variables.{name}", "is set by variables, too"
@@ -103,3 +105,16 @@ class PipelineOwner(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     user_id: str
     key_id: str = ""
+
+
+Fingerprints = dict[str, dict[str, str]]
+"""By object, such as ``app/web``: a short hash of each field that it sets."""
+
+
+class DeployedCommit(Struct, frozen=True, kw_only=True):
+    """What the last successful run of a stack's pipeline has left. The stack drifts when it differs from `objects`."""
+
+    commit: Commit
+    is_rollback: bool = False
+    at_s: float
+    objects: Fingerprints

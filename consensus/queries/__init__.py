@@ -16,6 +16,7 @@ endings.py          apps that are stopped, replicas that have ended, and what th
 endpoints.py        whether the name of a service leads to its virtual address, and which replicas get its connections
 first_start.py      whether the first replicas of a new app work
 followed_apps.py    apps that restart after an app that they depend on was updated or restarted
+git_stacks.py       the stacks that follow a git repository; stack_drift.py: how they differ from their commit
 image_policy.py     what the security policies say of images
 image_updates.py    which tags of an app are watched, and which new images it lacks
 isolation_needs.py  which workloads depend on the packet rules of their node

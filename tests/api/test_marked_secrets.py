@@ -54,6 +54,8 @@ LOGIN_PROVIDER = {
     "secret": NAMED,
     "dashboard_url": "https://hive.test",
 }
+SOURCE = {name: value for name, value in PIPELINE.items() if name not in ("name", "deployment_config")}
+VARIABLES = {"variables": ENV, "variables_secret": NAMED, "secret_variables": {"KEY": NAMED}}
 PROVIDER = {"name": "it", "provider_type": "hetzner", "region": "fsn1", "secret": NAMED}
 RECEIVERS = {
     "webhook": {"url": "https://chat.test", "secret": NAMED},
@@ -97,6 +99,8 @@ PLANTED: list[tuple[str, Any]] = [
     ("POST /manifests/delete", {"objects": [{**MANIFEST, "metadata": {"name": "gone"}}]}),
     ("POST /cicd/pipelines", PIPELINE),
     ("POST /cicd/pipelines/it/trigger", {}),
+    ("POST /security/secrets/create", {"name": NAMED, "namespace": "git", "value": SECRET}),
+    ("PUT /stacks/git/source", {**SOURCE, "stack_config": VARIABLES}),
     ("POST /volumes/create", {"name": "it", **CIFS, "mount_options": f"username=ann,password={SECRET}"}),
     ("POST /volumes/create", {"name": "data"}),
     ("POST /backup-schedules", SCHEDULE),
@@ -148,6 +152,7 @@ CARELESS: list[tuple[str, Any]] = [
         ("POST /cicd/pipelines", {**PIPELINE, "name": name.replace("_", "-"), name: URL})
         for name in ("repository_url", "webhook_url")
     ),
+    *(("PUT /stacks/git/source", {**SOURCE, name: URL}) for name in ("repository_url", "webhook_url")),
     (
         "POST /cicd/pipelines",
         {**PIPELINE, "name": "new", "status_config": {"type": "github", "secret": NAMED, "api_url": URL}},
@@ -245,7 +250,7 @@ def list_selections(field: Any, depth: int) -> Iterator[str]:
 async def read_everything(world: World, name: str) -> dict[str, str]:
     """Request → its answer to the user, for every GET route with each key that the state has, and all of GraphQL."""
     client, headers, state = world.app.test_client(), await world.login(name), world.fsm.state
-    ids = {"it", "job", "chart", "stack", "team", "it.test", NAMED, *RECEIVERS, *state.tasks, *state.deployments}
+    ids = {"it", "job", "chart", "stack", "git", "team", "it.test", NAMED, *RECEIVERS, *state.tasks, *state.deployments}
     runs = {*state.runs, *state.pipeline_runs}
     paths = {
         re.sub(r"\{\w+\}", each, route.path.replace("{run_id}", run))

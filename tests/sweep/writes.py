@@ -270,6 +270,11 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
     def of_pipeline(write: Callable[[str], Write]) -> Recipe:
         return _after(scene, lambda name: ("POST", path, pipeline(name)), lambda name, _: write(name))
 
+    source = {"repository_url": scene.stand_ins.git, "branch": "main", "stack_config": {"path": "none"}}
+
+    def of_git_stack(write: Callable[[str], Write]) -> Recipe:
+        return _after(scene, lambda name: ("PUT", f"/stacks/{name}/source", source), lambda name, _: write(name))
+
     def run(name: str, *, ended: bool = False) -> Write:
         endless = {"build_config": {"docker_image": IMAGE, "build_command": "sleep 9999"}}
         make("PUT", f"{path}/{name}", pipeline(name) | endless)
@@ -314,6 +319,10 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
         f"POST {path}/{{id}}/runs/{{run_id}}/rerun": of_pipeline(partial(run, ended=True)),
         "POST /cicd/webhooks/{hook_id}": [of_pipeline(push), pull_request],
         "DELETE /stacks/{stack_name}/previews/{number}": preview,
+        "PUT /stacks/{stack_name}/source": lambda name: Write(source, [name]),
+        "DELETE /stacks/{stack_name}/source": of_git_stack(lambda name: Write(None, [name])),
+        # The repository has no commit that can be deployed.
+        "POST /stacks/{stack_name}/rollback": of_git_stack(lambda name: Write({}, [name], status=409)),
     }
 
 

@@ -16,6 +16,7 @@ from hivemind.client._async.config_files import AsyncConfigFileMethods
 from hivemind.client._async.containers import AsyncContainerMethods
 from hivemind.client._async.deployments import AsyncDeploymentMethods
 from hivemind.client._async.domains import AsyncDomainMethods
+from hivemind.client._async.git_stacks import AsyncGitStackMethods
 from hivemind.client._async.helm import AsyncHelmMethods
 from hivemind.client._async.history import AsyncHistoryMethods
 from hivemind.client._async.images import AsyncImageMethods
@@ -45,6 +46,7 @@ class AsyncNounMethods(
     AsyncObservabilityMethods,
     AsyncDeploymentMethods,
     AsyncPipelineMethods,
+    AsyncGitStackMethods,
     AsyncPreviewMethods,
     AsyncJobMethods,
     AsyncContainerMethods,

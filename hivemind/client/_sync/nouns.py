@@ -16,6 +16,7 @@ from hivemind.client._sync.config_files import SyncConfigFileMethods
 from hivemind.client._sync.containers import SyncContainerMethods
 from hivemind.client._sync.deployments import SyncDeploymentMethods
 from hivemind.client._sync.domains import SyncDomainMethods
+from hivemind.client._sync.git_stacks import SyncGitStackMethods
 from hivemind.client._sync.helm import SyncHelmMethods
 from hivemind.client._sync.history import SyncHistoryMethods
 from hivemind.client._sync.images import SyncImageMethods
@@ -45,6 +46,7 @@ class SyncNounMethods(
     SyncObservabilityMethods,
     SyncDeploymentMethods,
     SyncPipelineMethods,
+    SyncGitStackMethods,
     SyncPreviewMethods,
     SyncJobMethods,
     SyncContainerMethods,

@@ -74,5 +74,8 @@ class SyncStackMethods(SyncOperations):
         return typed(self.get(f"/stacks/{path_part(name)}/file"), models.ComposeFiles)
 
     def delete_stack(self, name: str, *, volumes: bool = False) -> models.Done:
-        """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay."""
+        """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
+
+        A stack from a repository stops following it, and loses its jobs, too.
+        """
         return typed(self.delete(f"/stacks/{path_part(name)}", volumes=volumes), models.Done)

@@ -40,14 +40,78 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
     fields: list[FieldChange] = field(default_factory=list)
 
 
+class Drift(Struct, frozen=True, kw_only=True):
+    """An object that is not as the commit's deploy has left it.
+
+    Attributes:
+        kind: app, job, network-policy or config-file.
+        fields: those that were changed.
+    """
+
+    kind: str
+    name: str
+    change: str
+    fields: list[str] = field(default_factory=list)
+
+
+class StackRun(Struct, frozen=True, kw_only=True):
+    """A run of a stack's pipeline, in short.
+
+    Attributes:
+        status: pending, running, success, failed or canceled.
+        commit_hash: null if the run is yet to find the newest commit.
+        message: why the run failed, or what it waits for.
+    """
+
+    id: str
+    number: int
+    status: str
+    commit_hash: str | None
+    message: str
+    name: str
+    run_id: str
+
+
+class StackSource(Struct, frozen=True, kw_only=True):
+    """The repository that a stack follows. The pipeline of the stack's name has all settings, and the runs.
+
+    Attributes:
+        path: the folder in the repository; empty for its root.
+        owner: the user whose rights the deploys have; null if that user was deleted.
+        commit_hash: of the last deploy that has succeeded; null before the first one.
+        commit_message: of the last deploy that has succeeded; null before the first one.
+        deployed_at: of the last deploy that has succeeded; null before the first one.
+        rolled_back: whether a user has gone back to that commit, which then stays until the next push.
+        drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
+        drift: the objects that differ.
+        last_run: the newest run; null before the first one.
+    """
+
+    repository_url: str
+    branch: str
+    path: str
+    owner: str | None
+    has_webhook: bool
+    poll_interval: str | int | float | None
+    commit_hash: str | None
+    commit_message: str | None
+    deployed_at: datetime | None
+    rolled_back: bool
+    drifted: bool | None
+    drift: list[Drift]
+    last_run: StackRun | None
+
+
 class Stack(Struct, frozen=True, kw_only=True):
     """A stack. Its objects are in the namespace of its name.
 
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
-            Stopped apps count only if no app runs: then it is ``scaled_down``.
+            Stopped apps count only if no app runs: then it is ``scaled_down``. A stack from a repository without apps
+            is ``deploying``, ``failed`` or ``empty``, by its last run.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
+        source: the git repository that it follows; null if it follows none.
         warnings: what the stack does otherwise than its author may expect.
     """
 
@@ -57,6 +121,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     status: str
     updated_at: datetime
     failed_updates: list[str] = field(default_factory=list)
+    source: StackSource | None = None
     message: str
     objects: list[DeployedObject]
     warnings: list[str]
@@ -77,6 +142,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     status: str
     updated_at: datetime
     failed_updates: list[str] = field(default_factory=list)
+    source: StackSource | None = None
     services: list[App]
     deployed_at: datetime | None = None
     deployment_ids: list[str] = field(default_factory=list)

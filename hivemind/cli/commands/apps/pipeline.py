@@ -181,7 +181,7 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
         merge(body, "build_config", {"build_args": {**before, **added}})
     if options["no_deploy"]:
         body.pop("deployment_config", None)
-    else:
+    elif body.get("stack_config") is None or options["replicas"] is not None or options["strategy"] is not None:
         body.setdefault("deployment_config", {})
         merge(body, "deployment_config", pick_given(options, ("replicas",)))
         if options["strategy"] is not None:
@@ -274,12 +274,17 @@ def _report_run(session: Session, name: str, answer: dict[str, Any], follow: boo
     if not follow:
         show(session.output, answer)
         return
-    _print_log(session, name, answer["run_id"], follow=True)
-    run = session.ask(lambda client: client.get(_make_path(name, answer["run_id"])))
+    follow_run(session, name, answer["run_id"])
+
+
+def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:
+    """Print the log of a run until it ends. Raises click.ClickException unless it succeeds."""
+    _print_log(session, name, run_id, follow=True, to_stderr=to_stderr)
+    run = session.ask(lambda client: client.get(_make_path(name, run_id)))
     if run["status"] != "success":
         raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
     steps = ", ".join(f"{step['name']} {step['duration_seconds']:g} s" for step in run["steps"])
-    click.echo(f"run {run['id']}: success after {run['duration_seconds']} s ({steps})")
+    click.echo(f"run {run['id']}: success after {run['duration_seconds']} s ({steps})", err=to_stderr)
 
 
 @pipeline.command()
@@ -303,7 +308,7 @@ def _fetch_newest_run(session: Session, name: str) -> str:
     return str(newest[0]["id"])
 
 
-def _print_log(session: Session, name: str, run_id: str, *, follow: bool) -> str:
+def _print_log(session: Session, name: str, run_id: str, *, follow: bool, to_stderr: bool = False) -> str:
     """Return why the run has failed; "" if it has not."""
     from hivemind.cli.waits.polling import look_until
 
@@ -322,7 +327,7 @@ def _print_log(session: Session, name: str, run_id: str, *, follow: bool) -> str
                         continue
                 offset = part["next_offset"]
                 for line in part["lines"]:
-                    click.echo(line)
+                    click.echo(line, err=to_stderr)
                 if not part["lines"]:
                     if not part["ended"] and part["message"] not in ("", waits_for):
                         waits_for = part["message"]

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
+from hivemind.cli.commands.stacks import git
 from hivemind.cli.commands.stacks.older_nodes import put_stack
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import run
@@ -22,7 +23,8 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.inputs.spec_file import read
 from hivemind.cli.output.printing import show, warn
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
-from hivemind.cli.templates.verbs import add_list, run_for_each
+from hivemind.cli.templates.rows import list_options
+from hivemind.cli.templates.verbs import run_for_each
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -34,6 +36,8 @@ _COLUMNS = {
     "STATUS": "status",
     "RUNNING": "running_apps",
     "APPS": "apps",
+    "COMMIT": "commit",
+    "SYNC": "sync",
     "UPDATED": "updated_at",
 }
 _APP_COLUMNS = {
@@ -96,6 +100,7 @@ _add_project_options = combine_options(_OPTIONS)
 # The cluster has the logins for all nodes.
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False)
 @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each service.")
+@git.add_source_options
 @pass_session
 def deploy(
     session: Session,
@@ -113,8 +118,16 @@ def deploy(
     keep: Sequence[Path],
     detach: bool,
     timeout: float,
+    **source_options: Any,
 ) -> None:
-    """Deploy a compose project, or update it. NAME is by default that of the project."""
+    """Deploy a compose project, or update it. NAME is by default that of the project.
+
+    With --repository, the cluster deploys the compose file, manifests or chart in a git repository, now and after each
+    push. The flags after --repository change single settings of such a stack, and deploy it again.
+    """
+    if git.is_from_repository(source_options):
+        git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
+        return
     from hivemind.cli.commands.stacks import services as stack_services
 
     project, source = read_project(name, files, profiles, env_files, session)
@@ -139,8 +152,8 @@ def deploy(
     show_changes(session, answer)
 
 
-stack.add_command(run)
-stack.add_command(previews)
+for command in (run, previews, git.history, git.rollback, git.detach):
+    stack.add_command(command)
 
 
 def deploy_project(
@@ -264,7 +277,11 @@ _add_verb("start", "/stacks/{name}/start", "Start the services of a stack that w
 _add_verb("restart", "/stacks/{name}/restart", "Replace the containers of all services of a stack.")
 
 
-add_list(stack, "/stacks", "stacks", _COLUMNS, "List the stacks.")
+@stack.command()
+@list_options(_COLUMNS, readable=git.summarise_source, qualified=True, optional=("COMMIT", "SYNC"))
+def ls(session: Session) -> list[dict[str, Any]]:
+    """List the stacks."""
+    return fetch_all_rows(session, "/stacks", "stacks")
 
 
 @stack.command()
@@ -274,6 +291,8 @@ def info(session: Session, name: str | None) -> None:
     """Show the services of a stack, by default that of the compose file here."""
     name = resolve_stack(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
+    if session.output == "table" and answer.get("source"):
+        git.print_source(answer["source"])
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
 
 
@@ -307,7 +326,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
 def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
     """Delete stacks, by default that of the compose file here.
 
-    Their volumes, secrets and config files stay, unless --volumes is given.
+    Their volumes, secrets and config files stay, unless --volumes is given. They stop following their repositories.
     """
 
     async def work(client: AsyncRequests, name: str) -> Any:

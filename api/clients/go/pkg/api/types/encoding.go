@@ -374,6 +374,18 @@ func (s Stack) MarshalJSON() ([]byte, error) {
 	return marshal(plain(s), s.rest)
 }
 
+// UnmarshalJSON keeps the fields that StackSource lacks.
+func (s *StackSource) UnmarshalJSON(data []byte) error {
+	type plain StackSource
+	return unmarshal(data, (*plain)(s), &s.rest)
+}
+
+// MarshalJSON adds the fields that StackSource lacks.
+func (s StackSource) MarshalJSON() ([]byte, error) {
+	type plain StackSource
+	return marshal(plain(s), s.rest)
+}
+
 // UnmarshalJSON keeps the fields that ComposeFiles lacks.
 func (c *ComposeFiles) UnmarshalJSON(data []byte) error {
 	type plain ComposeFiles

@@ -11,15 +11,16 @@ type Stack struct {
 	// RunningApps: the number of apps that run or have ended well.
 	RunningApps *int `json:"running_apps,omitempty"`
 	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. Stopped
-	// apps count only if no app runs: then it is scaled_down.
+	// apps count only if no app runs: then it is scaled_down. A stack from a repository without apps is deploying,
+	// failed or empty, by its last run.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
 	FailedUpdates []string `json:"failed_updates,omitempty"`
+	// Source: the files that it was read from. The cluster keeps them for the next change, encrypted.
+	Source *StackSource `json:"source,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
-	// Source: the files that it was read from. The cluster keeps them for the next change, encrypted.
-	Source *ComposeFiles `json:"source,omitempty"`
 	// Prune: whether to delete the apps that are not in the project any more.
 	Prune *bool `json:"prune,omitempty"`
 	// DryRun: whether to return the changes without making them.
@@ -32,15 +33,87 @@ type Stack struct {
 	rest string // of a newer server
 }
 
+// StackSource is the repository that a stack follows. The pipeline of the stack's name has all settings, and the runs.
+type StackSource struct {
+	// RepositoryURL: of a git repository, such as https://github.com/user/repo.
+	RepositoryURL string `json:"repository_url"`
+	Branch        string `json:"branch,omitempty"`
+	// Path: the folder in the repository; empty for its root.
+	Path string `json:"path,omitempty"`
+	// Owner: the user whose rights the deploys have; null if that user was deleted.
+	Owner      string `json:"owner,omitempty"`
+	HasWebhook *bool  `json:"has_webhook,omitempty"`
+	// PollInterval: how often to look for a new commit or tag, such as 5m; by default never.
+	PollInterval Quantity `json:"poll_interval,omitempty"`
+	// CommitHash: of the last deploy that has succeeded; null before the first one.
+	CommitHash string `json:"commit_hash,omitempty"`
+	// CommitMessage: of the last deploy that has succeeded; null before the first one.
+	CommitMessage string `json:"commit_message,omitempty"`
+	// DeployedAt: of the last deploy that has succeeded; null before the first one.
+	DeployedAt *time.Time `json:"deployed_at,omitempty"`
+	// RolledBack: whether a user has gone back to that commit, which then stays until the next push.
+	RolledBack *bool `json:"rolled_back,omitempty"`
+	// Drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
+	Drifted *bool `json:"drifted,omitempty"`
+	// Drift: the objects that differ.
+	Drift []Drift `json:"drift,omitempty"`
+	// LastRun: the newest run; null before the first one.
+	LastRun *StackRun `json:"last_run,omitempty"`
+	// RepositorySecret: the name of a secret in the stack's namespace with the login for the repository.
+	RepositorySecret string `json:"repository_secret,omitempty"`
+	// TriggerConfig: what begins a run; by default all pushes to the branch that change the stack's folder.
+	TriggerConfig    *PipelineTriggers   `json:"trigger_config,omitempty"`
+	BuildConfig      *PipelineBuild      `json:"build_config,omitempty"`
+	DeploymentConfig *PipelineDeployment `json:"deployment_config,omitempty"`
+	TestConfig       *PipelineTests      `json:"test_config,omitempty"`
+	RunConfig        *PipelineRuns       `json:"run_config,omitempty"`
+	// Steps: commands in containers, such as tests, which must succeed before the deploy.
+	Steps         []PipelineStep `json:"steps,omitempty"`
+	CacheConfig   *PipelineCache `json:"cache_config,omitempty"`
+	WebhookURL    string         `json:"webhook_url,omitempty"`
+	WebhookSecret string         `json:"webhook_secret,omitempty"`
+	// StatusConfig: the git server shows the result beside each commit; by default it does not.
+	StatusConfig *CommitStatus `json:"status_config,omitempty"`
+	// StackConfig: the folder, the files and their variables; by default the usual files in the repository's root.
+	StackConfig *PipelineStack `json:"stack_config,omitempty"`
+
+	rest string // of a newer server
+}
+
+// Drift is an object that is not as the commit's deploy has left it.
+type Drift struct {
+	// Kind: app, job, network-policy or config-file.
+	Kind   string `json:"kind"`
+	Name   string `json:"name"`
+	Change string `json:"change"`
+	// Fields: those that were changed.
+	Fields []string `json:"fields"`
+}
+
+// StackRun is a run of a stack's pipeline, in short.
+type StackRun struct {
+	ID     string `json:"id"`
+	Number int    `json:"number"`
+	// Status: pending, running, success, failed or canceled.
+	Status string `json:"status"`
+	// CommitHash: null if the run is yet to find the newest commit.
+	CommitHash string `json:"commit_hash"`
+	// Message: why the run failed, or what it waits for.
+	Message string `json:"message"`
+	Name    string `json:"name"`
+	RunID   string `json:"run_id"`
+}
+
 // StackDetail is a stack with its apps, by name.
 type StackDetail struct {
-	Name          string    `json:"name"`
-	Apps          int       `json:"apps"`
-	RunningApps   int       `json:"running_apps"`
-	Status        string    `json:"status"`
-	UpdatedAt     time.Time `json:"updated_at"`
-	FailedUpdates []string  `json:"failed_updates"`
-	Services      []App     `json:"services"`
+	Name          string       `json:"name"`
+	Apps          int          `json:"apps"`
+	RunningApps   int          `json:"running_apps"`
+	Status        string       `json:"status"`
+	UpdatedAt     time.Time    `json:"updated_at"`
+	FailedUpdates []string     `json:"failed_updates"`
+	Source        *StackSource `json:"source"`
+	Services      []App        `json:"services"`
 	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
 	DeployedAt *time.Time `json:"deployed_at"`
 	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.

@@ -1,0 +1,173 @@
+"""Stacks that follow a git repository: follow, detach, roll back. The pipeline of the stack's name does the work."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from api.auth.access import Access, Need
+from api.dispatch.batch import Operation, run_atomically
+from api.dispatch.call import Call, refuse_problems
+from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
+from api.http.responses import Message, Response
+from api.resources.names import get_read_need
+from api.resources.route import Route
+from api.routes.stacks import parse_stack_name, plan_detachment
+from api.views.pipeline import PipelineDetail
+from api.views.stack_source import StackSourceBody
+from consensus.apply.pipeline_run import runs_of
+from consensus.commands import RollBackPipeline
+from consensus.log.features import GIT_STACKS
+from consensus.model.pipeline import Pipeline
+from consensus.model.pipeline_run import Commit, RunState
+from consensus.outcomes import RunStarted, refuse_level
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.namespaces import map_homes
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+_DEPLOY = Need(Access.OPERATE, "apps:create")
+
+
+class StackRollbackBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The commit to go back to. The body may be left out.
+
+    Attributes:
+        commit: the hash of a commit that was deployed before, or at least its first four digits. By default, it is the
+            last deployed commit other than that of the newest run.
+    """
+
+    commit: Annotated[str, Meta(max_length=64)] = ""
+
+
+class StackRunAnswer(Struct, frozen=True, kw_only=True):
+    """The run that deploys a stack. It belongs to the pipeline with the name and the namespace `name`.
+
+    Attributes:
+        commit_hash: null if the run is yet to find the newest commit.
+    """
+
+    name: str
+    run_id: str
+    commit_hash: str | None
+    message: str
+
+
+async def follow_repository(call: Call) -> Response:
+    """Deploy a stack from a git repository, now and after each push, with your rights. It replaces earlier settings."""
+    body = await call.decode_body(StackSourceBody, answer=PipelineDetail)
+    name = parse_stack_name(call.path["stack_name"])
+    call.identity.authorise_in(_DEPLOY, name)
+    _require_level(call.state)
+    refuse_problems(body.problems())
+    path, spec = f"/cicd/pipelines/{name}", {**msgspec.to_builtins(body), "name": name, "namespace": name}
+    spec["stack_config"] = msgspec.to_builtins(body.stack_config)
+    if find_stack_pipeline(call.state, name) is not None:
+        save = Operation("PUT", f"{path}?namespace={name}", spec)
+    elif find_key(map_homes(call.state, "pipelines"), name, name) is None:
+        save = Operation("POST", "/cicd/pipelines", spec)
+    else:
+        raise Conflict(f"namespace {name!r} has a pipeline {name!r} of an app, and the stack needs that name")
+    trigger = Operation("POST", f"{path}/trigger?namespace={name}")
+    _, started = await run_atomically(call, [save, trigger], titles=[f"stack {name}"] * 2)
+    message = "Stack follows the repository"
+    return Response(StackRunAnswer(name=name, run_id=started.data.run_id, commit_hash=None, message=message))
+
+
+async def detach_stack(call: Call) -> Response:
+    """Stop following the repository. The apps keep running; the stack's pipeline is deleted with its runs."""
+    name = _require_pipeline(call).namespace
+    operations = plan_detachment(call.state, name)
+    await run_atomically(call, list(operations.values()), titles=list(operations))
+    return Response(Message(name=name, message="Stack detached successfully"))
+
+
+async def roll_back_stack(call: Call) -> Response:
+    """Deploy an earlier commit again, with the present variables. It stays until the next push."""
+    body = await call.decode_body(StackRollbackBody) if await call.has_body() else StackRollbackBody()
+    pipeline = _require_pipeline(call)
+    call.identity.authorise_in(_DEPLOY, pipeline.namespace)
+    commit = _choose_commit(call.state, pipeline, body.commit)
+    outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
+    if not isinstance(outcome, RunStarted):
+        raise InternalError(f"unexpected outcome of a rollback: {type(outcome).__name__}")
+    # A repeated request gets the first one's run, whose commit the choice may no longer give.
+    run = call.state.pipeline_runs.get(outcome.run_id)
+    commit = commit if run is None or run.commit is None else run.commit
+    message = f"Stack is going back to commit {commit.hash[:10]}"
+    return Response(
+        StackRunAnswer(name=pipeline.namespace, run_id=outcome.run_id, commit_hash=commit.hash, message=message)
+    )
+
+
+def _choose_commit(state: State, pipeline: Pipeline, wanted: str) -> Commit:
+    """Return the commit to go back to. Raises InvalidRequest, Conflict.
+
+    Only commits that were deployed count. The run has the owner's rights, and the repository also has commits that
+    nobody has approved, such as those of pull requests.
+    """
+    runs = [run for run in reversed(runs_of(state, pipeline.name)) if run.commit is not None]
+    good = [run.commit for run in runs if run.status is RunState.SUCCESS and run.commit is not None]
+    if pipeline.deployed is not None:
+        # Its run may have left the history.
+        good.insert(0, pipeline.deployed.commit)
+    if not wanted:
+        tried = next((run.commit.hash for run in runs if run.commit and run.status is not RunState.PENDING), "")
+        earlier = next((commit for commit in good if commit.hash != tried), None)
+        if earlier is None:
+            raise Conflict(f"stack {pipeline.namespace!r} has no earlier commit that was deployed")
+        return earlier
+    found = {commit.hash: commit for commit in good if len(wanted) >= 4 and commit.hash.startswith(wanted.lower())}
+    if len(found) != 1:
+        known = ", ".join(list(dict.fromkeys(commit.hash[:10] for commit in good))[:5]) or "there is none yet"
+        raise InvalidRequest(f"commit: expected the hash of one commit that was deployed ({known}), got {wanted!r}")
+    return next(iter(found.values()))
+
+
+def _require_level(state: State) -> None:
+    if state.feature_level < GIT_STACKS:
+        raise translate_refusal(refuse_level(state.feature_level, GIT_STACKS))
+
+
+def _require_pipeline(call: Call) -> Pipeline:
+    """Return the pipeline of the stack in the path. Raises NotFound, also if the user may not see it."""
+    name = call.path["stack_name"]
+    pipeline = find_stack_pipeline(call.state, name)
+    if pipeline is None or not call.identity.reach(get_read_need("apps")).holds(name):
+        raise NotFound(f"there is no stack {name!r} that follows a repository")
+    return pipeline
+
+
+ROUTES = (
+    Route(
+        method="PUT",
+        path="/stacks/{stack_name}/source",
+        access=Access.SELF,
+        handler=follow_repository,
+        body=StackSourceBody,
+        answer=StackRunAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="DELETE",
+        path="/stacks/{stack_name}/source",
+        access=Access.SELF,
+        handler=detach_stack,
+        answer=Message,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/rollback",
+        access=Access.SELF,
+        handler=roll_back_stack,
+        body=StackRollbackBody,
+        answer=StackRunAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+)

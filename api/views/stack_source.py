@@ -1,0 +1,109 @@
+"""The git repository that a stack follows."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.views.pipeline_run import message_of
+from consensus.apply.pipeline_run import runs_of
+from consensus.encoding.timestamp import format_utc
+from consensus.model.pipeline import PipelineSpec
+from consensus.model.pipeline_run import PipelineRun, RunState
+from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.quantity import Duration
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_drift import Drift, find_drift, take_fingerprints
+from consensus.store.state import State
+
+
+class StackSourceBody(PipelineSpec, frozen=True, kw_only=True):
+    """The repository that a stack is to follow: the settings of its pipeline.
+
+    Attributes:
+        repository_url: of a git repository, such as ``https://github.com/user/repo``.
+        repository_secret: the name of a secret in the stack's namespace with the login for the repository.
+        poll_interval: how often to look for a new commit or tag, such as ``5m``; by default never.
+        trigger_config: what begins a run; by default all pushes to the branch that change the stack's folder.
+        steps: commands in containers, such as tests, which must succeed before the deploy.
+        status_config: the git server shows the result beside each commit; by default it does not.
+        stack_config: the folder, the files and their variables; by default the usual files in the repository's root.
+    """
+
+    stack_config: PipelineStack = PipelineStack()
+
+
+class StackRun(Struct, frozen=True, kw_only=True):
+    """A run of a stack's pipeline, in short.
+
+    Attributes:
+        status: pending, running, success, failed or canceled.
+        commit_hash: null until the repository has been read.
+        message: why the run failed, or what it waits for.
+    """
+
+    id: str
+    number: int
+    status: str
+    commit_hash: str | None
+    message: str
+
+
+class StackSource(Struct, frozen=True, kw_only=True):
+    """The repository that a stack follows. The pipeline of the stack's name has all settings, and the runs.
+
+    Attributes:
+        path: the folder in the repository; empty for its root.
+        owner: the user whose rights the deploys have; null if that user was deleted.
+        commit_hash, commit_message, deployed_at: of the last deploy that has succeeded; null before the first one.
+        rolled_back: whether a user has gone back to that commit, which then stays until the next push.
+        drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
+        drift: the objects that differ.
+        last_run: the newest run; null before the first one.
+    """
+
+    repository_url: str
+    branch: str
+    path: str
+    owner: str | None
+    has_webhook: bool
+    poll_interval: Duration | None
+    commit_hash: str | None
+    commit_message: str | None
+    deployed_at: str | None
+    rolled_back: bool
+    drifted: bool | None
+    drift: list[Drift]
+    last_run: StackRun | None
+
+
+def _describe_run(state: State, run: PipelineRun) -> StackRun:
+    commit_hash = None if run.commit is None else run.commit.hash or None
+    message = message_of(state, run)
+    return StackRun(id=run.id, number=run.number, status=run.status.value, commit_hash=commit_hash, message=message)
+
+
+def describe_source(state: State, stack: str) -> StackSource | None:
+    """Return None if the stack follows no repository."""
+    pipeline = find_stack_pipeline(state, stack)
+    if pipeline is None or pipeline.spec.stack_config is None:
+        return None
+    runs, deployed = runs_of(state, pipeline.name), pipeline.deployed
+    drift = None
+    if deployed is not None and not any(run.status is RunState.RUNNING for run in runs):
+        drift = find_drift(deployed.objects, take_fingerprints(state, stack))
+    owner = None if pipeline.owner is None else state.users.get(pipeline.owner.user_id)
+    return StackSource(
+        repository_url=pipeline.spec.repository_url,
+        branch=pipeline.spec.branch,
+        path=pipeline.spec.stack_config.path,
+        owner=None if owner is None else owner.username,
+        has_webhook=bool(pipeline.hook),
+        poll_interval=pipeline.spec.poll_interval,
+        commit_hash=None if deployed is None else deployed.commit.hash,
+        commit_message=None if deployed is None else deployed.commit.message,
+        deployed_at=None if deployed is None else format_utc(deployed.at_s),
+        rolled_back=deployed is not None and deployed.is_rollback,
+        drifted=None if drift is None else bool(drift),
+        drift=drift or [],
+        last_run=_describe_run(state, runs[-1]) if runs else None,
+    )

@@ -1,0 +1,106 @@
+"""What has changed in a stack since its commit was deployed. Pure.
+
+Fields that the cluster changes by itself do not count, and neither do secrets and the contents of volumes, which are
+not in the repository.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from typing import Any, Literal
+
+import msgspec
+from msgspec import Struct
+
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.cluster_image import image_id
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
+from consensus.model.network_policy import NetworkPolicy
+from consensus.model.pipeline_stack import Fingerprints
+from consensus.store.state import State
+
+_PINS = ("image_digest", "image_architectures")
+"""They follow the tag, whose new images are no drift."""
+_OF_THE_CLUSTER = ("name", "namespace", "anonymous_volumes", "data_directories")
+_HOOK_LABEL = "hivemind.hook"
+"""The objects of a chart's hooks come and go."""
+
+
+class Drift(Struct, frozen=True, kw_only=True):
+    """An object that is not as the commit's deploy has left it.
+
+    Attributes:
+        kind: app, job, network-policy or config-file.
+        fields: those that were changed.
+    """
+
+    kind: str
+    name: str
+    change: Literal["added", "changed", "deleted"]
+    fields: list[str] = []
+
+
+def list_members(state: State, stack: str) -> Iterator[tuple[str, AppSpec | JobSpec | NetworkPolicy]]:
+    """Yield the kind and the spec of each app, job and network policy with the stack's label."""
+    specs: list[tuple[str, AppSpec | JobSpec | NetworkPolicy]] = [
+        *(("app", row.spec) for row in state.apps.values()),
+        *(("job", row.spec) for row in state.jobs.values()),
+        *(("network-policy", row) for row in state.network_policies.values()),
+    ]
+    own = [(kind, spec) for kind, spec in specs if spec.namespace == stack and spec.labels.get(STACK_LABEL) == stack]
+    yield from sorted(own, key=lambda each: (each[0], each[1].name))
+
+
+def take_fingerprints(state: State, stack: str) -> Fingerprints:
+    """Return the fingerprints of the stack's members, and of the config files that they mount."""
+    found: Fingerprints = {}
+    for kind, spec in list_members(state, stack):
+        if _HOOK_LABEL in spec.labels:
+            continue
+        fields = _list_fields(state, spec)
+        found[f"{kind}/{short(spec.name)}"] = {name: _hash(fields[name]) for name in sorted(fields)}
+        for mount in () if isinstance(spec, NetworkPolicy) else spec.configs:
+            if (file := state.config_files.get(mount.name)) is not None:
+                found[f"config-file/{short(file.name)}"] = {"content": _hash(file.version)}
+    return found
+
+
+def _list_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:
+    """Return the fields that users decide. Those with their default are left out, so new fields are no drift."""
+    fields = _drop_pins(msgspec.to_builtins(spec))
+    for name in _OF_THE_CLUSTER:
+        fields.pop(name, None)
+    if isinstance(spec, AppSpec) and (spec.autoscale is not None or spec.mode == "global"):
+        fields.pop("replicas", None)
+    if isinstance(spec, NetworkPolicy) or (isinstance(spec, AppSpec) and spec.image_updates is not None):
+        return fields
+    if image_id(spec.namespace, spec.image) in state.cluster_images:
+        # An image that was built from other files keeps its name.
+        fields["image"] = f"{spec.image}@{spec.image_digest}"
+    return fields
+
+
+def _drop_pins(fields: dict[str, Any]) -> dict[str, Any]:
+    kept = {name: value for name, value in fields.items() if name not in _PINS}
+    return kept | {name: list(map(_drop_pins, kept[name])) for name in ("sidecars", "init_containers") if name in kept}
+
+
+def _hash(value: object) -> str:
+    return hashlib.blake2b(msgspec.json.encode(value, order="sorted"), digest_size=6).hexdigest()
+
+
+def find_drift(deployed: Fingerprints, present: Fingerprints) -> list[Drift]:
+    """Compare the fingerprints of a deploy with the present ones."""
+    found = []
+    for key in sorted(deployed.keys() | present.keys()):
+        kind, _, name = key.partition("/")
+        before, now = deployed.get(key), present.get(key)
+        if before is not None and now is not None:
+            if fields := sorted(field for field in before.keys() | now.keys() if before.get(field) != now.get(field)):
+                found.append(Drift(kind=kind, name=name, change="changed", fields=fields))
+        elif kind != "config-file":
+            # A config file counts while it is mounted, so its coming and going is the change of an app.
+            found.append(Drift(kind=kind, name=name, change="added" if before is None else "deleted"))
+    return found

@@ -1,0 +1,329 @@
+"""``hivemind stack …`` for stacks that follow a git repository."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.commands.apps.pipeline import follow_run
+from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.exits import print_remark
+from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.output.printing import show
+from hivemind.cli.specs.app_spec import get_mapping, pick_given
+from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.templates.rows import list_options
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_SHORT_HASH = 10
+_HISTORY_COLUMNS = {
+    "COMMIT": "commit_hash",
+    "STATUS": "status",
+    "CURRENT": "current",
+    "REASON": "reason",
+    "TEXT": "commit_message",
+    "AUTHOR": "author",
+    "STARTED": "start_time",
+    "RUN": "id",
+    "MESSAGE": "message",
+}
+_OPTIONS = {
+    "repository_url": click.option(
+        "--repository",
+        "repository_url",
+        metavar="URL",
+        help="Deploy from this git repository, now and after each push.",
+    ),
+    "branch": click.option("--branch", help="Branch of the repository (default: main)."),
+    "path": click.option("--path", metavar="DIR", help="Folder in the repository with the files (default: its root)."),
+    "kind": click.option(
+        "--type",
+        "kind",
+        type=click.Choice(("auto", "compose", "kubernetes", "helm")),
+        help="What the files in the repository are (default: auto).",
+    ),
+    "repository_secret": click.option(
+        "--repository-secret", metavar="NAME", help="Secret with an access token or an SSH key for the repository."
+    ),
+    "host_key": click.option(
+        "--host-key", metavar="KEY", help="Public key of the SSH server (default: the first one that it shows)."
+    ),
+    "poll_interval": click.option("--poll-interval", metavar="TIME", help="How often to look for a push, such as 5m."),
+    "webhook": click.option("--webhook", is_flag=True, help="Print a new webhook for the repository's settings."),
+    "watch_paths": click.option(
+        "--watch-path",
+        "watch_paths",
+        multiple=True,
+        metavar="PATTERN",
+        help="Deploy only pushes that change such a file (repeatable; default: the folder).",
+    ),
+    "commit_status": click.option(
+        "--commit-status",
+        type=click.Choice(("github", "gitea", "forgejo", "gitlab", "none")),
+        help="Show the results beside the commits of this git server.",
+    ),
+    "status_secret": click.option(
+        "--status-secret", metavar="NAME", help="Secret with an access token for that (default: the repository's)."
+    ),
+    "status_api_url": click.option(
+        "--status-api-url", metavar="URL", help="The git server's API, if it does not follow from --repository."
+    ),
+    "variables": click.option(
+        "--variable",
+        "variables",
+        multiple=True,
+        metavar="KEY=VALUE",
+        help="Set a variable for the files in the repository; KEY- removes it (repeatable).",
+    ),
+    "secret_variables": click.option(
+        "--secret-variable",
+        "secret_variables",
+        multiple=True,
+        metavar="KEY=SECRET",
+        help="The same, with the value of a secret (repeatable).",
+    ),
+    "variables_secret": click.option(
+        "--variables-secret", metavar="NAME", help="Secret with such variables in the form of a .env file."
+    ),
+}
+add_source_options = combine_options(tuple(_OPTIONS.values()))
+_OF_LOCAL_FILES = (
+    "env_files",
+    "prune",
+    "build",
+    "only",
+    "no_deps",
+    "scale",
+    "force_recreate",
+    "overwrite",
+    "keep",
+    "timeout",
+)
+"""The parameters of `stack deploy` that have no meaning for a repository."""
+
+
+def is_from_repository(options: Mapping[str, Any]) -> bool:
+    """Return whether one of the options of `add_source_options` is given."""
+    return any(options[name] not in (None, False, ()) for name in _OPTIONS)
+
+
+def deploy_from_repository(
+    session: Session,
+    name: str | None,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    options: Mapping[str, Any],
+    *,
+    detach: bool,
+) -> None:
+    """Let the stack follow a repository, and wait for its deploy. The flags overlay the settings that it has."""
+    _refuse_local_options()
+    if not name:
+        raise click.UsageError("NAME is required for a stack from a repository")
+    own, path = replace(session, namespace=name), f"/stacks/{path_part(name)}"
+    before = own.ask(lambda client: _fetch_settings(client, name))
+    body = make_body(before, files, profiles, options)
+    answer = session.ask(lambda client: client.put(f"{path}/source", body))
+    if options["webhook"]:
+        hook = own.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
+        url = session.servers[0].rstrip("/") + hook["path"]
+        answer["webhook"] = {"url": url, "secret": hook["secret"], "signing_token": hook["signing_token"]}
+        if session.output == "table":
+            # Before the run, because the secret is shown only once.
+            show("table", {"webhook": answer.pop("webhook")})
+    source = session.ask(lambda client: client.get(path))["source"]
+    if not (source["has_webhook"] or source["poll_interval"]):
+        print_remark(
+            f"note: the cluster does not hear of pushes yet: `hivemind pipeline webhook {name}/{name}` prints a webhook"
+            " for the repository's settings, or give --poll-interval"
+        )
+    _report(own, answer, detach=detach)
+
+
+def _refuse_local_options() -> None:
+    context = click.get_current_context()
+    for parameter in context.command.params:
+        is_given = context.get_parameter_source(parameter.name or "") is click.core.ParameterSource.COMMANDLINE
+        if is_given and parameter.name in _OF_LOCAL_FILES:
+            flag = "/".join((parameter.opts[0], *parameter.secondary_opts))
+            advice = ": store the file as a secret, and give --variables-secret" if flag == "--env-file" else ""
+            raise click.UsageError(f"{flag} is for local files, not for a stack from a repository{advice}")
+
+
+async def _fetch_settings(client: AsyncRequests, name: str) -> dict[str, Any]:
+    """Return the settings of the stack's pipeline; empty if the stack follows no repository."""
+    try:
+        settings = dict(await client.get(f"/cicd/pipelines/{path_part(name)}"))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return {}
+    return {} if settings.get("stack_config") is None else settings
+
+
+def make_body(
+    before: Mapping[str, Any], files: Sequence[Path], profiles: Sequence[str], options: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the settings `before`, overlaid by the flags. An empty text removes a setting. Raises click.UsageError."""
+    body = {**before, **pick_given(options, ("repository_url", "repository_secret", "branch", "poll_interval"))}
+    if not body.get("repository_url"):
+        raise click.UsageError("--repository is required: the stack follows no repository yet")
+    given = _rename(options, type="commit_status", secret="status_secret", api_url="status_api_url")
+    status = get_mapping(before, "status_config") | given
+    if status.get("type") == "none":
+        status = {}
+    elif status and "type" not in status:
+        raise click.UsageError("--status-secret and --status-api-url need --commit-status")
+    if before and _parse_host(body["repository_url"]) != _parse_host(before["repository_url"]):
+        for flag, kept in (
+            ("repository_secret", body.get("repository_secret")),
+            ("status_secret", status.get("secret")),
+        ):
+            if kept and options[flag] is None:
+                raise click.UsageError(
+                    f"secret {kept!r} is for {_parse_host(before['repository_url'])}: give --{flag.replace('_', '-')}"
+                    " for the new server, or '' for none"
+                )
+        if "api_url" not in given:
+            status.pop("api_url", None)
+    if options["host_key"] is not None:
+        body["build_config"] = {**get_mapping(before, "build_config"), "host_key": options["host_key"]}
+    stack = get_mapping(before, "stack_config") | _rename(
+        options, path="path", format="kind", variables_secret="variables_secret"
+    )
+    if files:
+        # As in Path, '' is the folder itself.
+        stack["files"] = [file.as_posix() for file in files if file.parts]
+    if profiles:
+        stack["profiles"] = list(filter(None, profiles))
+    stack |= _overlay_variables(stack, options)
+    if options["watch_paths"]:
+        paths = list(filter(None, options["watch_paths"]))
+        body["trigger_config"] = {**get_mapping(before, "trigger_config"), "paths": paths}
+    return _drop_empty({**body, "status_config": _drop_empty(status) or None, "stack_config": _drop_empty(stack)})
+
+
+def _rename(options: Mapping[str, Any], **names: str) -> dict[str, Any]:
+    """Return the options that are given, by the names of their fields."""
+    return {field: options[option] for field, option in names.items() if options[option] is not None}
+
+
+def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in settings.items() if value not in ("", None)}
+
+
+def _parse_host(url: str) -> str:
+    """Return the host in ``https://host/path``, ``ssh://git@host:22/path`` or ``git@host:path``."""
+    match = re.match(r"(?:\w+://)?(?:[^/@]*@)?(\[[^]]*\]|[^/:]*)", url)
+    return match[1].lower() if match else ""
+
+
+def _overlay_variables(stack: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, dict[str, str]]:
+    """Return `variables` and `secret_variables`. A variable that is given anew leaves the other one."""
+    flags = {"variables": "--variable", "secret_variables": "--secret-variable"}
+    found = {field: dict(get_mapping(stack, field)) for field in flags}
+    for field, flag in flags.items():
+        for text in options[field]:
+            name, value = (text[:-1], None) if text.endswith("-") and "=" not in text else parse_pair(flag, text)
+            for variables in found.values():
+                variables.pop(name, None)
+            if value is not None:
+                found[field][name] = value
+    return found
+
+
+def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
+    """Print the log of the run until it ends, or only the answer. Exits 1 if the run fails."""
+    if detach or session.output != "table":
+        show(session.output, answer)
+    if not detach:
+        follow_run(session, answer["name"], answer["run_id"], to_stderr=session.output != "table")
+
+
+def summarise_source(stack: dict[str, Any]) -> dict[str, Any]:
+    """Add the columns about its repository to a stack's row; they are null for other stacks."""
+    # Nodes of earlier versions do not report it.
+    source = stack.get("source")
+    if source is None:
+        return {**stack, "commit": None, "sync": None}
+    return {**stack, "commit": (source["commit_hash"] or "")[:_SHORT_HASH], "sync": _name_sync(source)}
+
+
+def _name_sync(source: Mapping[str, Any]) -> str:
+    status = (source["last_run"] or {}).get("status")
+    if status in ("pending", "running"):
+        return "deploying"
+    states = {"failed": status == "failed", "drifted": source["drifted"], "rolled back": source["rolled_back"]}
+    usual = "not deployed" if source["commit_hash"] is None else "in sync"
+    return ", ".join(name for name, holds in states.items() if holds) or usual
+
+
+def print_source(source: Mapping[str, Any]) -> None:
+    """Print what a stack's repository and commit are, and how the stack differs from them."""
+    run = source["last_run"]
+    facts = {
+        "repository": source["repository_url"],
+        "branch": source["branch"],
+        "path": source["path"] or ".",
+        "owner": source["owner"] or "(deleted)",
+        "commit": source["commit_hash"] and f"{source['commit_hash'][:_SHORT_HASH]} {source['commit_message']}",
+        "sync": _name_sync(source),
+    }
+    if run is not None and run["status"] != "success":
+        words = (run["status"], (run["commit_hash"] or "")[:_SHORT_HASH], run["message"].partition("\n")[0])
+        facts["last run"] = " ".join(filter(None, words))
+    show("table", facts)
+    if source["drift"]:
+        click.echo()
+        show("table", source["drift"], {"DRIFT": "change", "KIND": "kind", "NAME": "name", "FIELDS": "fields"})
+    click.echo()
+
+
+@click.command()
+@click.argument("name")
+@list_options(
+    _HISTORY_COLUMNS,
+    readable=lambda row: {
+        **row,
+        "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH],
+        "current": "*" if row["current"] else "",
+    },
+)
+def history(session: Session, name: str) -> list[dict[str, Any]]:
+    """List the deploys of a stack from its repository, newest first."""
+    if session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")).get("source") is None:
+        raise click.ClickException(f"stack {name!r} follows no repository; `hivemind app history` shows one service")
+    runs = fetch_all_rows(replace(session, namespace=name), f"/cicd/pipelines/{path_part(name)}/runs", "runs")
+    current = next((run for run in runs if run["status"] == "success"), None)
+    return [{**run, "current": run is current} for run in runs]
+
+
+@click.command()
+@click.argument("name")
+@click.argument("commit", required=False)
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
+@pass_session
+def rollback(session: Session, name: str, commit: str | None, detach: bool) -> None:
+    """Deploy an earlier commit of a stack again, by default the one before. It stays until the next push."""
+    body = {"commit": commit} if commit else {}
+    answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
+    _report(replace(session, namespace=name), answer, detach=detach)
+
+
+@click.command()
+@click.argument("name")
+@pass_session
+def detach(session: Session, name: str) -> None:
+    """Stop following the repository of a stack. Its services keep running."""
+    answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/source"))
+    show(session.output, answer.data)

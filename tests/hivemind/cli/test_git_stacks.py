@@ -1,0 +1,78 @@
+"""The commands for stacks that follow a repository, against the real API."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from consensus.log.features import LEVEL
+from hivemind.cli.exits import Exit
+from tests.api.conftest import Client, World
+from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, push
+from tests.hivemind.cli import test_namespaces
+
+bridge, hivemind = test_namespaces.bridge, test_namespaces.hivemind
+DEPLOY = ("stack", "deploy", "shop", "-d")
+
+
+@pytest.fixture
+async def world() -> World:
+    made = World()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
+    admin = Client(world, await world.login())
+    await admin.send("POST", "/security/secrets/create", {"name": "shop/token", "value": "t"})
+    first = ("--repository", URL, "--repository-secret", "token", "--path", "deploy", "-f", "prod.yaml")
+    made = await hivemind(*DEPLOY, *first, "--variable", "A=1", "--variable", "B=", "--commit-status", "gitea")
+    assert (made.exit_code, "pipeline webhook shop/shop" in made.stderr) == (0, True), made.stderr
+    changed = await hivemind(*DEPLOY, "--branch", "live", "--secret-variable", "A=token", "--webhook", "-o", "json")
+    assert (changed.stderr, get_pipeline(world).hook in json.loads(changed.stdout)["webhook"]["url"]) == ("", True)
+    assert (await hivemind("pipeline", "update", "shop/shop", "--schedule", "@daily")).exit_code == 0
+    spec = get_pipeline(world).spec
+    assert (spec.branch, spec.repository_secret, spec.status_config.type) == ("live", "token", "gitea")
+    stack = spec.stack_config
+    assert (stack.path, stack.files) == ("deploy", ["prod.yaml"])
+    assert (stack.variables, stack.secret_variables) == ({"B": ""}, {"A": "token"})
+
+    moved = await hivemind(*DEPLOY, "--repository", "https://other.test/team/shop")
+    assert (moved.exit_code, "is for git.test" in moved.stderr) == (Exit.USAGE, True)
+    await hivemind(*DEPLOY, "--variable", "A-", "--path", "", "-f", "", "--commit-status", "none")
+    spec = get_pipeline(world).spec
+    assert (spec.status_config, spec.trigger_config.schedule) == (None, "@daily")
+    assert (spec.stack_config.path, spec.stack_config.files, spec.stack_config.secret_variables) == ("", [], {})
+
+
+async def test_flags_that_do_not_fit_are_refused(world: Any, hivemind: Any) -> None:
+    for flags, word in (
+        (("--branch", "live"), "--repository is required"),
+        (("--repository", URL, "--env-file", ".env"), "--variables-secret"),
+        (("--repository", URL, "--no-prune"), "--no-prune"),
+        (("--repository", URL, "--variable", "A"), "KEY=VALUE"),
+        (("--repository", URL, "--path", "../x"), "stack_config.path"),
+    ):
+        refused = await hivemind(*DEPLOY, *flags)
+        assert (refused.exit_code, word in refused.stderr) == (Exit.USAGE, True), refused.stderr
+    assert not world.fsm.state.pipelines
+
+
+async def test_lists_show_the_commit_and_the_drift(world: Any, hivemind: Any) -> None:
+    await hivemind(*DEPLOY, "--repository", URL)
+    await execute(world, "a", services=SERVICES)
+    await push(world, "b")
+    assert "bbbbbbbbbb  in sync" in (await hivemind("stack", "ls")).stdout
+    assert (await hivemind("stack", "rollback", "shop", "-d")).exit_code == 0
+    await execute(world)
+    await hivemind("scale", "shop/web", "2", "-d")
+    lines = [line.split() for line in (await hivemind("stack", "info", "shop")).stdout.splitlines()]
+    assert ["sync", "drifted,", "rolled", "back"] in lines
+    assert ["changed", "app", "web", "replicas"] in lines
+    rows = json.loads((await hivemind("stack", "history", "shop", "-o", "json")).stdout)
+    assert [(row["commit_hash"][0], row["current"]) for row in rows] == [("a", True), ("b", False), ("a", False)]
+    assert (await hivemind("stack", "detach", "shop")).exit_code == 0
+    assert (await hivemind("stack", "ls")).stdout.split()[:5] == ["NAME", "STATUS", "RUNNING", "APPS", "UPDATED"]
+    assert "follows no repository" in (await hivemind("stack", "history", "shop")).stderr
