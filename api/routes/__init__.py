@@ -37,6 +37,7 @@ health.py            health of the cluster, of containers and of nodes
 alerts.py            alerts; alert_receivers.py: who hears of them; silences.py: of which they do not
 auth.py              logins, API keys, and the key that signs tokens
 single_sign_on.py    logins at OpenID Connect providers; login_providers.py: these providers
+route_logins.py      the codes with which users enter apps that have a login
 users.py             users; groups.py: groups; roles.py: custom roles
 audit.py             the audit log
 observability.py     exports to other systems; prometheus.py: what Prometheus finds here

@@ -201,3 +201,6 @@ def _problems(
     if certificate is not None and certificate.reason:
         yield f"certificate: {certificate.reason}"
     yield from _list_silent_apps(state, routed)
+    for _, route in routed:
+        if route.login_groups and not any(name in state.groups for name in route.login_groups):
+            yield f"nobody can log in at {route.path}: there is no group {' or '.join(route.login_groups)}"

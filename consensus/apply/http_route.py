@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.apply.draft import Draft
-from consensus.log.features import DOMAINS_OF_NAMESPACES
+from consensus.log.features import DOMAINS_OF_NAMESPACES, ROUTE_LOGINS
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.namespace import short
@@ -73,6 +73,12 @@ def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             )
         if route.tls not in (AUTO, OFF) and not exists(state, spec.namespace, route.tls):
             return invalid(f"{place}.tls: certificate {route.tls!r} does not exist in namespace {spec.namespace!r}")
+        # Below the level, the proposer refuses the command with a better reason.
+        if route.login_groups and state.feature_level >= ROUTE_LOGINS and get_api_domain(state) is None:
+            return conflict(
+                f"{place}.login: users log in at the dashboard's domain, and it has none; an admin can set one with"
+                " `hivemind admin config set domains.api DOMAIN`"
+            )
         if route.basic_auth is not None and route.basic_auth not in state.secrets:
             return invalid(
                 f"{place}.basic_auth: secret {short(route.basic_auth)!r} does not exist in namespace {spec.namespace!r}"

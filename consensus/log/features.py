@@ -137,6 +137,7 @@ from consensus.model.deployment import Change
 from consensus.model.devices import is_cdi_name
 from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.hook import Hook
+from consensus.model.http_route import HttpRoute
 from consensus.model.image_scan import ImageScan
 from consensus.model.job import JobSpec
 from consensus.model.join_token import JoinToken
@@ -193,6 +194,8 @@ GUARDED_PLACEMENT = 4
 """From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
 DEPLOY_KEYS = 4
 """From this level on, pipelines read repositories over SSH."""
+ROUTE_LOGINS = 4
+"""From this level on, routes can have a login. Older nodes would drop the field, and serve them to everybody."""
 PUBLISH_MODES = 4
 """From this level on, ports have a `mode`, and a change of only that or of `host_address` replaces no replica."""
 MEASURED_STATES = 4
@@ -366,6 +369,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Port, "service"): 3,
     (Port, "service_port"): 3,
     (Port, "host_address"): 3,
+    (HttpRoute, "login"): ROUTE_LOGINS,
     (Port, "mode"): PUBLISH_MODES,
     (ServicePort, "mode"): PUBLISH_MODES,
     (Network, "service_range"): 3,

@@ -30,7 +30,7 @@ pattern_words.py     words for the patterns of fields, in place of regular expre
 expansion.py         limits on what a user's document may grow to while it is read
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
-http_route.py        domains and paths under which HTTP clients reach apps
+http_route.py        domains and paths under which HTTP clients reach apps; route_login.py: their logins
 network.py           the overlay
 address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections

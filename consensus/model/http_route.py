@@ -14,6 +14,7 @@ from msgspec.structs import force_setattr, replace
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
 from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, unreadable
+from consensus.model.route_login import RouteLogin
 from consensus.model.urls import range_problems
 
 AUTO = "auto"
@@ -77,6 +78,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             for this long, and at least for an hour.
         max_body: the size of the largest request, such as ``10M``; by default there is no limit.
         sticky: a cookie keeps each client at the same replica.
+        login: clients must log in first. Replicas get the user's name in the header ``Remote-User``.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -93,6 +95,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     timeout: Duration = "60s"
     max_body: Memory | None = None
     sticky: bool = False
+    login: RouteLogin | None = None
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
@@ -106,7 +109,12 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def is_guarded(self) -> bool:
-        return self.basic_auth is not None or bool(self.allow_from)
+        return self.basic_auth is not None or bool(self.allow_from) or self.login is not None
+
+    @property
+    def login_groups(self) -> tuple[str, ...]:
+        """The groups that the cluster's login admits; none if the route does not have that login."""
+        return () if self.login is None else self.login.groups
 
     @property
     def decoded_path(self) -> str:
@@ -145,6 +153,10 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
             yield from self._redirect_problems(self.redirection)
+        if self.login is not None:
+            yield from ((f"login.{name}", text) for name, text in self.login.problems())
+        if self.login_groups and (self.tls == OFF or self.keep_http):
+            yield "login", "expected a route with HTTPS only, without `tls: off` and `keep_http`"
 
     def path_problems(self) -> Iterator[tuple[str, str]]:
         """The errors of `path`, as in `problems`."""

@@ -54,7 +54,7 @@ def static_files() -> Mapping[str, StaticFile]:
         **served,
         **{f"/{folder}{path}": replace(file, lasting=True) for path, file in served.items() if path != "/index.html"},
         "/index.html": document,
-        **{f"/{name}": document for name in (*names, "sso")},
+        **{f"/{name}": document for name in (*names, "sso", "enter")},
     }
 
 

@@ -16,6 +16,7 @@ from functools import partial
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
+from hivemind.credentials.token_keys import TokenKeys
 from hivemind.node.address_parts import AddressParts
 from hivemind.node.api_deps import make_api_deps
 from hivemind.node.certificate_parts import CertificateParts
@@ -80,7 +81,10 @@ class Parts:
             core, keys.logins, conditions, caught_up, parallel_pulls=agent_config.parallel_pulls
         )
         self.pipelines = PipelineParts(core, self.images, conditions, secrets, urls, caught_up)
-        self.proxy = ProxyParts(core, self.network.traffic, self.certificates, secrets, conditions, caught_up)
+        token_key = TokenKeys(cluster.view.agreed_cluster, keys.member_keys).current
+        self.proxy = ProxyParts(
+            core, self.network.traffic, self.certificates, secrets, conditions, caught_up, token_key
+        )
         self.addresses = AddressParts(core, self.proxy.driver, caught_up)
         self.containers: ContainerParts = ContainerParts(
             core,

@@ -30,6 +30,7 @@ class ProxyParts:
         secrets: SecretReader,
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
+        token_key: Callable[[], bytes],
     ) -> None:
         config, node_id = core.config, core.node_id
 
@@ -51,6 +52,7 @@ class ProxyParts:
             to_api=to_api.send if config.tls_client_ca is None else None,
             certificates=certificates.served,
             secret=secret,
+            token_key=token_key,
             local_overlay=local_overlay,
             conditions=conditions,
             caught_up=caught_up,

@@ -6,6 +6,9 @@ encoding   pure: how values are written there
 paths      pure: which route has a path, in any spelling
 forwarded  pure: the headers that tell replicas about the client
 refusals   pure: finds the routes that HAProxy refuses
+login      pure: the rules of the cluster's login in front of a route
+login_tokens  pure: its tickets, codes and sessions
+login_streams  ends the open requests of logins that have ended
 htpasswd   pure: reads files of users and hashed passwords
 apache_hashes  pure: Lua that verifies some of them
 body_limit pure: Lua that limits the size of some requests

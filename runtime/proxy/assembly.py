@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.log.errors import Unavailable
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
 from consensus.queries.certificates import CertificateChoice
@@ -22,6 +23,8 @@ from runtime.network.routes import Backend
 from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config
 from runtime.proxy.haproxy import max_connections, worker_user
 from runtime.proxy.htpasswd import users_of
+from runtime.proxy.login import NO_LOGINS, Logins, collect_logins
+from runtime.proxy.login_tokens import derive_key
 from runtime.proxy.plan import API, RouteTarget
 
 
@@ -35,6 +38,7 @@ class ThisNode(Struct, frozen=True, kw_only=True):
         folder: in memory, for all files of the proxy.
         relay: the socket through which the daemon leads to a replica of another node.
         secret: returns the value of a secret, by namespace and reference. Raises LookupError.
+        token_key: returns the key of the API's tokens. Raises Unavailable.
     """
 
     node_id: str
@@ -44,6 +48,7 @@ class ThisNode(Struct, frozen=True, kw_only=True):
     folder: Path
     relay: Callable[[Backend], Path]
     secret: Callable[[str, str], bytes]
+    token_key: Callable[[], bytes]
 
 
 class Assembled(Struct, frozen=True, kw_only=True):
@@ -54,6 +59,7 @@ class Assembled(Struct, frozen=True, kw_only=True):
         relayed: the replicas that the daemon must lead to.
         problems: why some routes refuse their clients, as pairs of domain and reason.
         digests: by target, of its route, users and certificate: what HAProxy may refuse.
+        logins: who has access to the routes with the cluster's login.
     """
 
     config: Config
@@ -61,6 +67,7 @@ class Assembled(Struct, frozen=True, kw_only=True):
     relayed: Sequence[Backend]
     problems: Sequence[tuple[str, str]]
     digests: Mapping[str, bytes]
+    logins: Logins
 
 
 def assemble(
@@ -100,6 +107,7 @@ def assemble(
     ]
     addresses, relayed = _addresses(node, targets, overlay)
     row = state.nodes.get(node.node_id)
+    logins = _find_logins(node, state, targets, settings)
     config = compile_config(
         targets,
         listening=Listening(
@@ -123,6 +131,7 @@ def assemble(
         access=access,
         addresses=addresses,
         clients=_clients(state, targets),
+        logins=logins,
     )
     problems = [(each.route.domain, f"route {each.route.path} is left out: {each.problem}") for each in config.left_out]
     problems += [
@@ -130,7 +139,21 @@ def assemble(
         for target in targets
         if target.name in access and access[target.name].problem
     ]
-    return Assembled(config=config, certificates=certificates, relayed=relayed, problems=problems, digests=digests)
+    return Assembled(
+        config=config, certificates=certificates, relayed=relayed, problems=problems, digests=digests, logins=logins
+    )
+
+
+def _find_logins(node: ThisNode, state: State, targets: Iterable[RouteTarget], settings: DomainSettings) -> Logins:
+    routes = [target.route for target in targets if target.route.login_groups]
+    if not routes:
+        return NO_LOGINS
+    if not settings.api:
+        return Logins(problem="the dashboard has no domain at which users could log in (`domains.api`)")
+    try:
+        return collect_logins(state, routes, key=derive_key(node.token_key()), domain=settings.api)
+    except Unavailable as error:
+        return Logins(problem=str(error))
 
 
 def _digest(target: RouteTarget, access: Access | None, certificate: str) -> bytes:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute, wildcard_of
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit, cut_responses
+from runtime.proxy import apache_hashes, body_limit, cut_responses, login
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
@@ -134,7 +134,7 @@ class Config(Struct, frozen=True, kw_only=True):
         sections: the text of the configuration without servers, by section. Changes need a reload.
         servers: by target and replica. They can change while the proxy runs, as can `addresses`.
         files: the contents of the maps, by name. Changes need a reload.
-        addresses: lists of client addresses, by the names of their files.
+        addresses: lists of client addresses, and of the users and tokens of logins, by the names of their files.
         left_out: the targets that answer 503, each with its `problem`.
     """
 
@@ -168,6 +168,7 @@ def compile_config(
     access: Mapping[str, Access],
     addresses: Mapping[str, Mapping[str, str]],
     clients: Mapping[str, Clients],
+    logins: login.Logins = login.NO_LOGINS,
 ) -> Config:
     """Compile routes into a configuration of HAProxy.
 
@@ -176,18 +177,26 @@ def compile_config(
         access: by target, for those with `basic_auth`.
         addresses: of the replicas, by target and task.
         clients: whom network policies let connect, by target; all where there is no entry.
+        logins: for the routes with the cluster's login.
     """
     backends: list[tuple[str, str]] = []
     servers: dict[str, dict[str, Server]] = {}
     lists: dict[str, frozenset[str]] = {}
     routed, left_out = _without_twins(targets)
+    apps_with_login = {target.app for target in targets if target.route.login_groups}
     for i, target in enumerate(routed):
         if not target.problem:
             try:
                 if target.name in servers:
                     raise Unencodable("another route of the app has the same id")
                 own_lists = _client_lists(target, clients.get(target.name, Clients()))
-                own = _sections(target, access.get(target.name), own_lists, surroundings)
+                # The app cannot tell by which route a request has come.
+                checks = [login.STRIP_IDENTITY] if target.app in apps_with_login else []
+                if target.route.login_groups:
+                    port = listening.public_https_port
+                    checks += login.guard(target.name, target.route, logins, surroundings.folder, port)
+                own = _sections(target, access.get(target.name), own_lists, surroundings, checks)
+                own_lists |= login.make_lists(target.route, logins)
                 servers[target.name] = _servers(target, addresses.get(target.name, {}))
             except Unencodable as error:
                 routed[i] = replace(target, problem=str(error))
@@ -203,7 +212,8 @@ def compile_config(
     guards = guard_maps(plain.by_path)
     has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
     scripts = _scripts(targets, access)
-    sections = [("", _global(surroundings, scripts))]
+    has_logins = any(target.route.login_groups for target in targets)
+    sections = [("", _global(surroundings, scripts, [login.define_key(logins)] if has_logins else []))]
     ports = (("http", listening.http_port), ("https", listening.https_port))
     for name, port in ports:
         if port is not None:
@@ -215,9 +225,12 @@ def compile_config(
                 has_paths=bool(plain.paths),
                 has_guards=bool(guards),
                 has_addresses=has_addresses,
+                has_logins=bool(apps_with_login),
             )
             sections.append((name, _section(f"frontend {name}", lines)))
     sections += _own_answers(listening, surroundings)
+    if has_logins:
+        sections += [(name, _section(f"backend {name}", [table])) for name, table in login.TABLES.items()]
     return Config(
         sections=(*sections, *backends),
         servers=servers,
@@ -265,6 +278,7 @@ def _list_guards(
     for target in targets:
         if (route := target.route).is_guarded:
             guard = repr((route.key, route.allow_from, access.get(target.name))).encode()
+            guard += b"" if route.login is None else repr(route.login).encode()
             for domain in {route.domain, wildcard_of(route.domain)}:
                 digest = hashlib.blake2s(guard, digest_size=16).hexdigest()
                 by_domain.setdefault(domain, []).append((f"{route.decoded_path.lower()}/", digest))
@@ -277,16 +291,16 @@ def _list_guards(
 
 
 def _sections(
-    target: RouteTarget, access: Access | None, lists: Iterable[str], surroundings: Surroundings
+    target: RouteTarget, access: Access | None, lists: Iterable[str], surroundings: Surroundings, checks: Sequence[str]
 ) -> list[tuple[str, str]]:
-    """The users and the backend of a target. Raises Unencodable."""
+    """The users and the backend of a target. `checks` are the rules of logins. Raises Unencodable."""
     name, sections = bare_name(target.name), []
     for field, problem in target.route.path_problems():
         raise Unencodable(f"{field}: {problem}")
     if access is not None and access.users:
         users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in access.users if not user.by_lua)
         sections.append((f"{name} users", _section(f"userlist {name}", users)))
-    rules = [*_policy_rules(lists, surroundings), *_backend(target, access, relayed=surroundings.relayed)]
+    rules = [*_policy_rules(lists, surroundings), *_backend(target, access, checks, relayed=surroundings.relayed)]
     if target.app == API:
         # URLs of the API may contain tokens, and it has an audit log of its own.
         rules += [
@@ -314,7 +328,7 @@ _LUA_SETTINGS = (".if version_atleast(3.2)", "tune.lua.bool-sample-conversion no
 """HAProxy warns at each reload unless this is set before the scripts. They read no boolean samples."""
 
 
-def _global(surroundings: Surroundings, scripts: Iterable[str]) -> str:
+def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Iterable[str]) -> str:
     run_as = surroundings.run_as
     loads = [f"lua-load-per-thread {surroundings.folder}/{name}" for name in scripts]
     return _section(
@@ -328,6 +342,7 @@ def _global(surroundings: Surroundings, scripts: Iterable[str]) -> str:
             "tune.ssl.default-dh-param 2048",
             *(_LUA_SETTINGS if loads else ()),
             *loads,
+            *variables,
             *cut_responses.if_needed(f"lua-load-per-thread {surroundings.folder}/{cut_responses.FILE}"),
             *([] if run_as is None else [f"user {quoted(run_as[0])}", f"group {quoted(run_as[1])}"]),
         ],
@@ -366,6 +381,7 @@ def _frontend(
     has_paths: bool,
     has_guards: bool,
     has_addresses: bool,
+    has_logins: bool,
 ) -> Iterator[str]:
     """The rules for all requests: who the client is, and which target has the longest path of the domain."""
     folder, is_https = surroundings.folder, name == "https"
@@ -394,6 +410,8 @@ def _frontend(
     yield from _ranges("from_proxy", proxies)
     yield from forwarded_rules(name, has_proxies=bool(proxies))
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
+    if has_logins:
+        yield from login.take_cookies()
     kinds = [(name, "")]
     if proxies and not is_https:
         # The proxy before this one has decrypted some of the requests.
@@ -445,7 +463,8 @@ def _maps(targets: Sequence[RouteTarget], answer: Callable[[RouteTarget], str]) 
 def _plain_answer(target: RouteTarget, served: Mapping[str, str]) -> str:
     """The backend that answers plain HTTP."""
     route = target.route
-    if route.tls == OFF or route.keep_http or (route.redirect is not None and route.basic_auth is None):
+    has_credentials = route.basic_auth is not None or route.login is not None
+    if route.tls == OFF or route.keep_http or (route.redirect is not None and not has_credentials):
         return target.name
     return "to-https" if target.name in served else "no-certificate"
 
@@ -520,11 +539,12 @@ def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[
         yield f"http-request deny deny_status 403 {condition}"
 
 
-def _backend(target: RouteTarget, access: Access | None, *, relayed: bool) -> Iterator[str]:
+def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], *, relayed: bool) -> Iterator[str]:
     route = target.route
     if route.allow_from:
         yield from _ranges("allowed", route.allow_from)
         yield "http-request deny deny_status 403 unless allowed"
+    yield from checks
     if access is not None:
         yield from _authentication(target, access)
     redirect = route.redirection

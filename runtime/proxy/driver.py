@@ -38,6 +38,8 @@ from runtime.proxy.config import Config
 from runtime.proxy.figures import RequestFigures
 from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
 from runtime.proxy.live import LiveServers
+from runtime.proxy.login import NO_LOGINS
+from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.old_workers import OldWorkers
 from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable, api_target
 from runtime.proxy.ports import addresses_of, check_free, check_shareable
@@ -103,7 +105,7 @@ class ProxyDriver:
 
     Args:
         bind: the address of the daemon; see `addresses_of`.
-        api, secret: as in `ThisNode`.
+        api, secret, token_key: as in `ThisNode`.
         to_api: hands a connection for the API's domain to the API; None if this node must not serve that domain.
         requests: the file of the access log.
         local_overlay: this node's part of the overlay, if it takes part.
@@ -122,6 +124,7 @@ class ProxyDriver:
         api: str,
         certificates: Certificates,
         secret: Callable[[str, str], bytes],
+        token_key: Callable[[], bytes],
         local_overlay: Callable[[State, str], LocalOverlay | None],
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
@@ -140,6 +143,8 @@ class ProxyDriver:
         self.figures = RequestFigures(self._haproxy)
         """Of the requests to apps."""
         self._old_workers = OldWorkers(self._haproxy, folder.path)
+        self._login_streams = LoginStreams(self._haproxy)
+        self._has_logins = False
         self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0])
         self._node = ThisNode(
             node_id=node_id,
@@ -149,6 +154,7 @@ class ProxyDriver:
             folder=folder.path,
             relay=self._relays.path,
             secret=secret,
+            token_key=token_key,
         )
         self._serving: _Serving | None = None
         self._live = LiveServers({})
@@ -175,6 +181,7 @@ class ProxyDriver:
             await self._adopt()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._old_workers.run)
+                nursery.start_soon(self._login_streams.run)
                 await self._follow(nursery)
                 nursery.cancel_scope.cancel()
         finally:
@@ -260,11 +267,13 @@ class ProxyDriver:
             changed |= overlay != self._overlay
         # Policies name other containers, whose addresses may differ.
         changed |= bool(state.network_policies) and differ("tasks")
+        changed |= self._has_logins and differ("users", "groups", "revoked_tokens", "cluster")
         return changed or differ("network_policies", "secrets", "certificates", "settings", "tenants", "addresses")
 
     def _forget(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
         self._old_workers.note_guards(frozenset())
+        self._login_streams.note({}, NO_LOGINS)
 
     @property
     def open_ports(self) -> frozenset[int]:
@@ -295,6 +304,7 @@ class ProxyDriver:
         """Bring HAProxy in step with `state`, and report what keeps it from answering."""
         self._again_at_s = math.inf
         targets = self._table.targets
+        self._has_logins = any(target.route.login_groups for target in targets)
         if (domain := get_api_domain(state)) is not None:
             targets = (*targets, api_target(domain, is_served=self._to_api is not None))
         problems: list[str] = []
@@ -337,6 +347,8 @@ class ProxyDriver:
             )
 
         assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
+        with_login = {target.name: target.route for target in targets if target.route.login_groups}
+        self._login_streams.note(with_login, assembled.logins)
         await self._relays.update(assembled.relayed, nursery, api=self._to_api if settings.api else None)
         try:
             await self._apply(assembled.config, assembled.certificates)
@@ -421,6 +433,9 @@ class ProxyDriver:
                 return
             if trio.current_time() < self._reload_after_s:
                 self._again_at_s = self._reload_after_s
+                # The workers have the new lists already, so later commands must start from those.
+                lists = {name: config.addresses.get(name, each) for name, each in serving.config.addresses.items()}
+                self._serving = replace(serving, config=replace(serving.config, addresses=lists))
                 return
         await trio.to_thread.run_sync(self._write, _files(config, certificates))
         await self.figures.read()
@@ -431,7 +446,7 @@ class ProxyDriver:
         await self._old_workers.limit()
 
     def _address_changes(self, config: Config) -> Iterator[str]:
-        """The commands that change lists of addresses. They are written to files before the next reload."""
+        """The commands that change `Config.addresses`. They are written to files before the next reload."""
         assert self._serving is not None
         for name, before in self._serving.config.addresses.items():
             now = config.addresses.get(name, before)

@@ -114,7 +114,7 @@ def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterat
         other = guard.route
         ports = {replica.backend.container_port for replica in guard.replicas}
         same_port = other.port == route.port or any(each.backend.container_port in ports for each in target.replicas)
-        same_guard = (other.basic_auth, other.allow_from) == (route.basic_auth, route.allow_from)
+        same_guard = all(getattr(other, name) == getattr(route, name) for name in ("basic_auth", "allow_from", "login"))
         if guard.app == target.app and same_port and not (same_guard or other.strip_path or other.path == "/"):
             yield _folded_key(route.domain, route.path + other.path, exact=other.exact)
 

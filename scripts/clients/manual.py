@@ -20,6 +20,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
+from consensus.model.route_login import RouteLogin
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen
 from consensus.model.workload import WorkloadSpec
 from hivemind.cli.main import cli
@@ -40,6 +41,7 @@ _TITLES = {
     BlueGreen: "Blue-green",
     ABTesting: "A/B testing",
     HttpRoute: "Route",
+    RouteLogin: "Login of a route",
 }
 _DURATION = frozenset({inspect.StrType, inspect.IntType, inspect.FloatType})
 

@@ -201,6 +201,7 @@ FILES: Mapping[str, str] = {
     "silences": "observability",
     "login_providers": "logins",
     "single_sign_on": "logins",
+    "route_logins": "logins",
 }
 """Where the types of a routes' module are, if not in a file of its name."""
 
@@ -217,7 +218,7 @@ GROUPS: Mapping[str, str] = {
     "image_scans": "security",
     **dict.fromkeys(("alerts", "health", "upkeep", "upgrades", "config", "cluster_keys"), "cluster"),
     **dict.fromkeys(("auth", "users", "groups", "roles", "audit"), "access"),
-    **dict.fromkeys(("login_providers", "single_sign_on"), "access"),
+    **dict.fromkeys(("login_providers", "single_sign_on", "route_logins"), "access"),
     **dict.fromkeys(("alert_receivers", "silences"), "observability"),
     **dict.fromkeys(("cloud_instances", "cloud_providers", "node_pools"), "cloud"),
     **dict.fromkeys(("helm_charts", "helm_repositories"), "helm"),

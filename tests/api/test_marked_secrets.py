@@ -165,6 +165,7 @@ CARELESS: list[tuple[str, Any]] = [
     ("POST /certificates", {"name": "joined", **CERTIFICATE, "certificate": PEM.pem + PEM.key_pem()}),
     ("POST /images/check-login", {"host": "registry.test", "username": "ann", "password": SECRET}),
     ("POST /cluster/keys", {"key": SECRET}),
+    ("POST /auth/route-logins", {"ticket": SECRET}),
     ("POST /auth/sso/finish", {"provider": "it", "flow": SECRET, "code": SECRET, "state": "state"}),
     ("POST /auth/login", {"username": "it", "password": f"{SECRET}-wrong"}),
     ("POST /graphql", {"query": "{ __typename }", "variables": {"unused": SECRET}, "extensions": {"a": SECRET}}),

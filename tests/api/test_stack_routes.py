@@ -266,6 +266,7 @@ _WRITTEN = {
     "redirect": ["~", "https://b.example", "{to: 'https://b.example', status: 302, keep_path: no}"],
     "basic_auth": ["'1234'", "null"],
     "allow_from": ["[10.0.0.0/8]"],
+    "login": ["{groups: [staff, '2024']}"],
     "timeout": ["90", "0.5", ".5", "10m"],
     "max_body": ["1000", "1_000", "10M"],
     **{name: ["true", "True", "yes", "On", "no", "OFF"] for name in ("exact", "keep_http", "strip_path", "sticky")},

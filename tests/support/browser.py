@@ -34,9 +34,9 @@ def why_no_browser() -> str | None:
 
 
 @contextmanager
-def chromium() -> Iterator[Browser]:
+def chromium(*flags: str) -> Iterator[Browser]:
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=_program(), args=list(_FLAGS))
+        browser = playwright.chromium.launch(executable_path=_program(), args=[*_FLAGS, *flags])
         try:
             yield browser
         finally:

@@ -161,6 +161,16 @@ class Scene:
                 return f"{way}: {error!r}"
         return ""
 
+    def fetch_ticket(self, domain: str) -> str:
+        """Waits until a route with a login redirects browsers, and returns the ticket."""
+
+        def ask() -> str:
+            headers, sni = {"Host": domain, "Accept": "text/html"}, {"sni_hostname": domain}
+            answer = self._visitor.get(f"https://{self.daemon.address}/", headers=headers, extensions=sni)
+            return answer.headers.get("location", "").partition("?ticket=")[2]
+
+        return wait_until(ask, PATIENCE_S, f"the login of {domain}", poll_s=0.2, errors=(httpx2.TransportError,))
+
     def wait_for_bystander(self) -> None:
         wait_until(lambda: not self.visit(_PORT, _DOMAIN), PATIENCE_S, "answers of the bystander", poll_s=0.2)
 

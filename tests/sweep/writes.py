@@ -672,6 +672,13 @@ def _access(scene: Scene) -> dict[str, Any]:
         token = make("POST", "/auth/login", {"username": "admin", "password": PASSWORD})["token"]
         return Write(headers={"Authorization": f"Bearer {token}"})
 
+    def enter(name: str) -> Write:
+        make("PUT", "/config/domains.api", {"value": "hive.test"})
+        make("POST", "/groups", {"name": name, "members": ["admin"]})
+        route = {"domain": f"{name}.test", "login": {"groups": [name]}}
+        make("POST", "/deploy", {**_idle_app(name), "ports": [{"container_port": 80}], "routes": [route]})
+        return replace(logout(name), body={"ticket": scene.fetch_ticket(f"{name}.test")}, closes_domains=True)
+
     def key(name: str) -> Write:
         return Write(None, [make("POST", "/auth/api-keys", {"name": name})["id"]])
 
@@ -701,6 +708,7 @@ def _access(scene: Scene) -> dict[str, Any]:
         "POST /auth/sso/start": lambda name: Write({"provider": "company"}),
         "POST /auth/sso/finish": sign_on,
         "POST /auth/logout": logout,
+        "POST /auth/route-logins": enter,
         "POST /auth/api-keys": lambda name: Write({"name": name}),
         "DELETE /auth/api-keys/{key_id}": key,
     }

@@ -33,6 +33,7 @@ from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import PreviewSettings
 from consensus.model.resources import Resources
 from consensus.model.restart import RestartPolicy
+from consensus.model.route_login import RouteLogin
 from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
@@ -132,8 +133,10 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address mode"),
     HttpRoute: _all(
         CONFINED,
-        "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky",
+        "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky"
+        " login",
     ),
+    RouteLogin: {"groups": CONFINED},
     Redirect: _all(CONFINED, "to status keep_path"),
     HealthCheck: {
         **_all(CONFINED, "command http tcp grpc"),

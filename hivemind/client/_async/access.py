@@ -48,6 +48,10 @@ class AsyncAccessMethods(AsyncOperations):
         """Sign tokens with a new key from now on."""
         return typed(await self.post("/auth/rotate-keys"), models.Done)
 
+    async def create_route_login(self, ticket: str) -> models.RouteLogin:
+        """Log in to an app whose route has `login`. The session there ends with the token of this request."""
+        return typed(await self.post("/auth/route-logins", {"ticket": ticket}), models.RouteLogin)
+
     async def users(self, **query: Scalar) -> Page[models.User]:
         """List the users."""
         return await self.list_of("/users", "users", models.User, query)

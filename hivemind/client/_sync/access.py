@@ -48,6 +48,10 @@ class SyncAccessMethods(SyncOperations):
         """Sign tokens with a new key from now on."""
         return typed(self.post("/auth/rotate-keys"), models.Done)
 
+    def create_route_login(self, ticket: str) -> models.RouteLogin:
+        """Log in to an app whose route has `login`. The session there ends with the token of this request."""
+        return typed(self.post("/auth/route-logins", {"ticket": ticket}), models.RouteLogin)
+
     def users(self, **query: Scalar) -> Page[models.User]:
         """List the users."""
         return self.list_of("/users", "users", models.User, query)

@@ -8,6 +8,7 @@ import { expired, greeting, may, setToken, token } from "./core/session.js";
 import { useStore } from "./core/store.js";
 import { AlertCount } from "./parts/alerts.js";
 import { Dialog, Notes } from "./parts/dialog.js";
+import { Enter } from "./parts/enter.js";
 import { Finder } from "./parts/finder.js";
 import { Icon } from "./parts/icon.js";
 import { Login } from "./parts/login.js";
@@ -150,7 +151,11 @@ function Frame() {
     <${Notes} />`;
 }
 
-const App = () => (useStore(token) === null ? html`<main class="alone"><${Login} /></main>` : html`<${Frame} />`);
+function App() {
+  const isEntering = useStore(place).path[0] === "enter";
+  if (useStore(token) === null) return html`<main class="alone"><${Login} /></main>`;
+  return isEntering ? html`<main class="alone"><${Enter} /></main>` : html`<${Frame} />`;
+}
 
 /** A provider's login begins and ends with the load of a page. */
 const [first, provider = ""] = place.value.path;

@@ -53,6 +53,7 @@ DOCKER = (
 """On a container engine, by `tests/integration/test_manual_on_docker.py`."""
 ELSEWHERE = {
     "addresses": "tests/e2e/test_addresses_manual.py",
+    "app-login": "tests/dashboard/test_app_login.py",
     "cloud": "tests/integration/test_cloud.py",
     "extending": "tests/hivemind/manual/test_generated.py",
     "image-scanning": "tests/integration/test_image_scans.py",

@@ -18,6 +18,7 @@ from runtime.proxy.config import Access, Config, Listening, Surroundings, compil
 from runtime.proxy.encoding import literal, quoted
 from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import User, users_of
+from runtime.proxy.login import NO_LOGINS, Logins
 from runtime.proxy.plan import Replica, RouteTarget, app_of
 
 _PRINTABLE = st.text(
@@ -45,6 +46,7 @@ def compiled(
     served: dict[str, str] | None = None,
     trusted_proxies: tuple[str, ...] = (),
     clients: dict[str, Clients] | None = None,
+    logins: Logins = NO_LOGINS,
 ) -> Config:
     return compile_config(
         targets,
@@ -63,6 +65,7 @@ def compiled(
             for each in targets
         },
         clients=clients or {},
+        logins=logins,
     )
 
 

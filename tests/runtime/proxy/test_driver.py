@@ -67,6 +67,7 @@ class Proxies:
         self.addresses = {"n1": f"{block}.1", "n2": f"{block}.2"}
         self.container_address = f"{block}.100"
         self.certificates = Certificates()
+        self.token_key = bytes(32)
         self.conditions = {node_id: NodeConditions() for node_id in self.addresses}
         self.drivers: dict[str, ProxyDriver] = {}
         self.drains: dict[str, RequestDrain] = {}
@@ -108,6 +109,7 @@ class Proxies:
             api="http://127.0.0.1:1",
             certificates=self.certificates,
             secret=lambda namespace, name: b"",
+            token_key=lambda: self.token_key,
             local_overlay=lambda state, node_id: None,
             conditions=self.conditions[node_id],
             caught_up=self.cluster.caught_up,
@@ -362,14 +364,14 @@ async def _until(net: Proxies, status: int) -> httpx2.Response:
     return answer
 
 
-async def _issue(net: Proxies, bundle: PemBundle) -> None:
+async def _issue(net: Proxies, bundle: PemBundle, domain: str = SHOP) -> None:
     issued = IssuedCertificate(
-        chain=bundle.chain, domains=(SHOP,), key=b"", data_key="", not_before_s=0.0, not_after_s=9e9, issuer="test"
+        chain=bundle.chain, domains=(domain,), key=b"", data_key="", not_before_s=0.0, not_after_s=9e9, issuer="test"
     )
-    row = Certificate(name=SHOP, source="acme", issued=issued, created_at_s=0.0, updated_at_s=0.0)
-    net.certificates.bundles[SHOP] = bundle
+    row = Certificate(name=domain, source="acme", issued=issued, created_at_s=0.0, updated_at_s=0.0)
+    net.certificates.bundles[domain] = bundle
     fsm = net.cluster.fsm
-    fsm.state = replace(fsm.state, certificates=fsm.state.certificates.set(SHOP, row))
+    fsm.state = replace(fsm.state, certificates=fsm.state.certificates.set(domain, row))
     await net.cluster.do(StartNode(node_id="n2", boot_id="b", facts=fsm.state.nodes["n2"].facts))
 
 

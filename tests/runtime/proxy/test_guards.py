@@ -67,7 +67,8 @@ def started(command, folder, address, port):
 def proxy(folder, targets, **options):
     (address,) = free_addresses(1, (HTTP, HTTPS))
     config = compiled(*targets, folder=folder, addresses=(address,), **options)
-    for name, content in {**config.files, "haproxy.cfg": config.text}.items():
+    lists = {name: "".join(f"{each}\n" for each in listed) for name, listed in config.addresses.items()}
+    for name, content in {**config.files, **lists, "haproxy.cfg": config.text}.items():
         (folder / name).write_text(content)
     with started([find_program(), "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
         yield address

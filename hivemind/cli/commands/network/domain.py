@@ -42,10 +42,17 @@ add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its ro
 @domain.command()
 @click.argument("route", metavar="[http://]DOMAIN[/PATH][=PORT]")
 @click.argument("app")
+@click.option(
+    "--login",
+    "groups",
+    multiple=True,
+    metavar="GROUP",
+    help="Admit only the members of this group, after the cluster's login (repeatable).",
+)
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the update of the app.")
 @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the update.")
 @pass_session
-def add(session: Session, route: str, app: str, detach: bool, timeout: float) -> None:
+def add(session: Session, route: str, app: str, groups: tuple[str, ...], detach: bool, timeout: float) -> None:
     """Let APP answer a domain, besides those that it has. PORT is the port of its containers.
 
     Example: hivemind domain add www.example.com=80 web -n shop
@@ -59,6 +66,8 @@ def add(session: Session, route: str, app: str, detach: bool, timeout: float) ->
     before = spec.get("routes") or []
     add_domains(spec, [route])
     (new,) = spec["routes"]
+    if groups:
+        new["login"] = {"groups": list(groups)}
     place = new["domain"], new.get("path", "/")
     spec["routes"] = [*(each for each in before if (each["domain"], each.get("path", "/")) != place), new]
     if stack := (spec.get("labels") or {}).get(STACK_LABEL):

@@ -8,6 +8,14 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
+// CreateRouteLogin logs in to an app whose route has login. The session there ends with the token of this request.
+func (c *Client) CreateRouteLogin(ctx context.Context, ticket string) (*types.RouteLogin, error) {
+	body := struct {
+		Ticket string `json:"ticket"`
+	}{ticket}
+	return one[types.RouteLogin](ctx, c, post, "/auth/route-logins", body)
+}
+
 // LoginProviders lists the login providers.
 func (c *Client) LoginProviders(ctx context.Context, query Query) (*Page[types.LoginProvider], error) {
 	return list[types.LoginProvider](ctx, c, "/login-providers", "login_providers", query)

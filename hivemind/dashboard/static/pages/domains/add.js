@@ -13,28 +13,33 @@ import { Loading, Problem } from "../../parts/state.js";
 import { specOf } from "../deploy/app-form.js";
 import { route, withPorts } from "../deploy/spec.js";
 
-/** @param {string} key the namespace and the name of the app: "shop/web" @param {string} line the route in its short form */
-async function addRoute(key, line) {
+/** @param {string} key the namespace and the name of the app: "shop/web" @param {string} line the route in its short form
+ * @param {string[]} groups those that may log in; none for a route without a login */
+async function addRoute(key, line, groups) {
   const [namespace, name] = key.split("/");
   const path = `/apps/${part(name)}?namespace=${part(namespace)}`;
   const app = await get(path);
   // Its spec is still the old one, with which this update would undo the other.
   if (app.deployment_id) throw new Error(`${name} is being updated. Add the domain when that has finished.`);
   const spec = await specOf(app);
-  const answer = await replace(path, withPorts({ ...spec, routes: [...(spec.routes ?? []), route(line)] }), spec, specOf);
+  const added = groups.length ? { ...route(line), login: { groups } } : route(line);
+  const answer = await replace(path, withPorts({ ...spec, routes: [...(spec.routes ?? []), added] }), spec, specOf);
   for (const warning of answer.warnings ?? []) note(warning);
 }
 
 export function AddDomain() {
-  const { values, field, reset } = useFields({ domain: "", app: "", port: "", https: true });
+  const { values, field, reset } = useFields({ domain: "", app: "", port: "", https: true, login: "" });
   const [namespace, name] = values.app.split("/");
   const domain = values.domain.trim().replace(/^https?:\/\//, "");
   const line = `${values.https ? "" : "http://"}${domain || "DOMAIN"}${values.port && `=${values.port}`}`;
+  const groups = values.login.split(/[\s,]+/).filter(Boolean);
+  const words = groups.length ? ["domain", "add", line, name || "APP", ...groups.flatMap((/** @type {string} */ group) => ["--login", group])] : ["app", "update", name || "APP", "--domain", line];
   return html`<${Action} needs="PUT /apps/{app_name}" label="Add a domain" confirm="Add" kind="primary" icon="deploy" opened=${() => reset()}
-    command=${["app", "update", name || "APP", "--domain", line, ...inNamespace(namespace)]} run=${() => addRoute(values.app, line)} done=${`Adding ${domain} to ${name}`}>
+    command=${[...words, ...inNamespace(namespace)]} run=${() => addRoute(values.app, line, groups)} done=${`Adding ${domain} to ${name}`}>
     ${field("domain", "Domain", { required: true, hint: "Such as shop.example.com or shop.example.com/api. Point its DNS records at your nodes.", more: { autofocus: true } })}
     <${Target} field=${field} chosen=${values.app} line=${line} />
     ${field("https", "HTTPS", { hint: "The certificate is obtained and renewed automatically." })}
+    ${field("login", "Login for groups", { hint: "Only members of these groups get in, after the cluster's login. Separate them by commas, or leave this empty to admit everybody." })}
   <//>`;
 }
 

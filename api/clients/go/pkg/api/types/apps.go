@@ -643,6 +643,8 @@ type HttpRoute struct {
 	MaxBody Quantity `json:"max_body,omitempty"`
 	// Sticky: a cookie keeps each client at the same replica.
 	Sticky bool `json:"sticky,omitempty"`
+	// Login: clients must log in first. Replicas get the user's name in the header Remote-User.
+	Login *RouteLogin `json:"login,omitempty"`
 
 	rest string // of a newer server
 }
@@ -657,6 +659,16 @@ type Redirect struct {
 	// KeepPath: append path and query of the request; only the query if the route is exact and To has a path. If false,
 	// all requests are redirected to To itself, which may have a query.
 	KeepPath *bool `json:"keep_path,omitempty"`
+
+	rest string // of a newer server
+}
+
+// RouteLogin is the login that clients of a route must pass.
+type RouteLogin struct {
+	// Groups: the groups of the cluster whose members have access. They log in at the domain in domains.api.
+	Groups []string `json:"groups,omitempty"`
+	// URL: the address that the browser asked for, with a code that only this browser can use, within a minute.
+	URL string `json:"url,omitempty"`
 
 	rest string // of a newer server
 }

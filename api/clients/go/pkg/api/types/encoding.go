@@ -326,6 +326,18 @@ func (r Redirect) MarshalJSON() ([]byte, error) {
 	return marshal(plain(r), r.rest)
 }
 
+// UnmarshalJSON keeps the fields that RouteLogin lacks.
+func (r *RouteLogin) UnmarshalJSON(data []byte) error {
+	type plain RouteLogin
+	return unmarshal(data, (*plain)(r), &r.rest)
+}
+
+// MarshalJSON adds the fields that RouteLogin lacks.
+func (r RouteLogin) MarshalJSON() ([]byte, error) {
+	type plain RouteLogin
+	return marshal(plain(r), r.rest)
+}
+
 // UnmarshalJSON keeps the fields that VirtualService lacks.
 func (v *VirtualService) UnmarshalJSON(data []byte) error {
 	type plain VirtualService

@@ -1,0 +1,87 @@
+"""The API's step of the login in front of an app: it turns a ticket and the user's token into a code."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import InvalidRequest, NotFound, PermissionDenied
+from api.http.responses import Response
+from api.resources.route import Route
+from consensus.model.http_route import HttpRoute, wildcard_of
+from consensus.store.state import State
+from runtime.proxy.login_tokens import Ticket, derive_key, identify_route, make_return_url, read_ticket
+
+
+class RouteLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """A request to enter an app.
+
+    Attributes:
+        ticket: from the redirect with which a route with `login` has answered the browser.
+    """
+
+    ticket: Annotated[str, Meta(max_length=10_000)]
+
+
+class RouteLoginAnswer(Struct, frozen=True, kw_only=True):
+    """The way back to the app.
+
+    Attributes:
+        url: the address that the browser asked for, with a code that only this browser can use, within a minute.
+    """
+
+    url: str
+
+
+def _find_route(state: State, ticket: Ticket) -> HttpRoute | None:
+    apps = (name for domain in (ticket.host, wildcard_of(ticket.host)) for name in state.apps_by_domain.get(domain, ()))
+    routes = (route for name in apps for route in state.apps[name].spec.routes if route.login_groups)
+    return next((route for route in routes if identify_route(route) == ticket.route_id), None)
+
+
+async def create_route_login(call: Call) -> Response:
+    """Log in to an app whose route has `login`. The session there ends with the token of this request."""
+    body, identity = await call.decode_body(RouteLoginBody), call.identity
+    state, key = call.state, derive_key(call.deps.token_key())
+    try:
+        ticket = read_ticket(body.ticket, key=key, now_s=call.now_s)
+    except ValueError as error:
+        raise InvalidRequest(f"ticket: {error}; open the app's address again") from None
+    user = state.users.get(identity.user_id)
+    if identity.token_id is None or identity.token_expires_at_s is None:
+        raise PermissionDenied("this needs the token of a login, not a password or an API key")
+    if user is None or identity.is_revoked(state):
+        raise PermissionDenied("this login has ended; log in again")
+    route = _find_route(state, ticket)
+    if route is None:
+        raise NotFound(f"this address of {ticket.host} has no login any more; open it again")
+    if not any(user.id in state.groups[name].members for name in route.login_groups if name in state.groups):
+        raise PermissionDenied(f"{user.username} is in no group that has access to {ticket.host}{route.path}")
+    url = make_return_url(
+        ticket,
+        user,
+        token_id=identity.token_id,
+        expires_at_s=identity.token_expires_at_s,
+        key=key,
+        now_s=call.now_s,
+        random=secrets.token_hex(16),
+    )
+    return Response(RouteLoginAnswer(url=url))
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/auth/route-logins",
+        access=Access.SELF,
+        handler=create_route_login,
+        body=RouteLoginBody,
+        answer=RouteLoginAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,221 @@
+"""The rules by which HAProxy alone checks the cluster's login in front of a route. Pure.
+
+`login_tokens` describes the signed values. A session's cookie only says who the user is. Access follows from lists of
+each group's members and of revoked tokens, which change while HAProxy runs.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from msgspec import Struct
+
+from consensus.model.http_route import HttpRoute
+from consensus.store.state import State
+from runtime.proxy.encoding import Unencodable, bare_name, literal, quoted
+from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject
+
+SESSION_COOKIE, STATE_COOKIE = "__Host-hivemind_login", "__Host-hivemind_state"
+"""Because of the prefix, browsers let no neighbouring domain set them."""
+CODES, STREAMS = "login-codes", "login-streams"
+TABLES = {
+    CODES: f"stick-table type string len 64 size 100k expire {2 * CODE_LIFETIME_S}s store http_req_cnt",
+    STREAMS: "stick-table type string len 1024 size 100k expire 1s store conn_cur",
+}
+"""The codes that were used, and the open requests with keys of the form ``ADDRESS:PORT|TARGET|SESSION``."""
+STRIP_IDENTITY = "http-request del-header '(?i)^remote[^a-z0-9](user|groups|name|email)$' -m reg"
+"""CGI, WSGI and PHP read other separators as the same name. Apps that trust the first two often trust all four."""
+_REVOKED = "login-revoked.list"
+_ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Lax"
+_LONGEST_RETURN = 4000
+"""In bytes. After the login for a longer path and query, the browser returns to the route's own path."""
+_HMAC = "hmac(sha256,proc.login_key),hex"
+
+
+class Logins(Struct, frozen=True, kw_only=True):
+    """Who is logged in, and where browsers log in.
+
+    Attributes:
+        key: signs tickets, codes and sessions.
+        domain: of the dashboard.
+        members: the subjects of each group that a route names.
+        revoked: the ids of tokens whose users have logged out.
+        problem: why no login can be checked; "" if they can.
+    """
+
+    key: bytes = b""
+    domain: str = ""
+    members: Mapping[str, frozenset[str]] = {}
+    revoked: frozenset[str] = frozenset()
+    problem: str = ""
+
+    def admits(self, route: HttpRoute, session: str, now_s: float) -> bool:
+        """Return whether the rules would still let a request with these fields of a session pass."""
+        expiry, token_id, subject = session.split(".")
+        is_member = any(subject in self.members.get(group, ()) for group in route.login_groups)
+        return is_member and int(expiry) > now_s and token_id not in self.revoked
+
+
+NO_LOGINS = Logins(problem="this node has no key for logins")
+
+
+def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, domain: str) -> Logins:
+    """Collect what the logins of `routes` need from `state`."""
+    users = state.users
+    groups = {name for route in routes for name in route.login_groups if name in state.groups}
+    return Logins(
+        key=key,
+        domain=domain,
+        members={
+            name: frozenset(make_subject(users[each]) for each in state.groups[name].members if each in users)
+            for name in groups
+        },
+        revoked=frozenset(state.revoked_tokens),
+    )
+
+
+def make_lists(route: HttpRoute, logins: Logins) -> dict[str, frozenset[str]]:
+    """Return the lists that the rules of `route` read, by file. Raises Unencodable."""
+    members = {_name_list(group): logins.members.get(group, frozenset()) for group in route.login_groups}
+    return {**members, _REVOKED: logins.revoked} if members else {}
+
+
+def _name_list(group: str) -> str:
+    return f"login-group-{bare_name(group)}.list"
+
+
+def define_key(logins: Logins) -> str:
+    """Return the line of the section `global`. HAProxy's complaints about a route's line then cannot quote the key."""
+    return f"set-var proc.login_key str({base64.b64encode(logins.key).decode()})"
+
+
+def take_cookies() -> Iterator[str]:
+    """Yield the frontend's rules that move both cookies into variables. No app gets them, whatever its route."""
+    for variable, name in (("login_cookie", SESSION_COOKIE), ("login_nonce", STATE_COOKIE)):
+        found = f"{{ var(txn.{variable}) -m found }}"
+        yield f"http-request set-var(txn.{variable}) req.cook({name})"
+        yield rf"http-request replace-header Cookie '^(.*?); *{name}=[^;]*(.*)$' '\1\2' if {found}"
+        yield rf"http-request replace-header Cookie '^{name}=[^;]*;? *(.*)$' '\1' if {found}"
+        yield f"http-request del-header Cookie if {found} !{{ req.fhdr(cookie) -m len gt 0 }}"
+
+
+def guard(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port: int) -> Iterator[str]:
+    """Yield the rules of the backend `name`. Only members of the route's groups get past them. Raises Unencodable."""
+    if logins.problem:
+        raise Unencodable(f"login: {logins.problem}")
+    yield "http-request set-var(txn.now) date"
+    yield "http-request set-var(txn.login_host) var(txn.host)"
+    yield _set_format("dashboard", bare_name(logins.domain))
+    if https_port != 443:
+        # Clients that name no port have found port 443 of a load balancer. No client may choose the port.
+        for variable in ("host", "dashboard"):
+            yield _set_format(variable, f"%[var(txn.login_{variable})]:{https_port}", "{ req.hdr(host) -m sub : }")
+    yield from _read_session()
+    yield from _check_groups(route, folder)
+    yield from _answer_code()
+    yield from _send_to_login(route)
+    yield from _refuse_neighbours()
+    yield "http-request set-header Remote-User %[var(txn.login_session),field(3,.),field(1,~),ub64dec]"
+    yield "http-request set-header Remote-Groups %[var(txn.login_groups),bytes(1)]"
+    yield _set_format("stream", f"%[fc_src]:%[fc_src_port]|{name}|%[var(txn.login_session)]")
+    yield f"http-request track-sc2 var(txn.login_stream) table {STREAMS}"
+
+
+def _read_session() -> Iterator[str]:
+    """Set `login_session` from a code that is presented for the first time by its own browser, else from the cookie."""
+    yield from _verify("session", "cookie")
+    yield f"acl has_code query -m sub {CODE_PARAMETER}="
+    yield "http-request set-log-level silent if has_code"
+    yield _set("given", f"query,regsub(^.*{CODE_PARAMETER}=,)", "has_code")
+    yield from _verify("code", "given")
+    yield "acl valid_code var(txn.login_code) -m found"
+    yield f"http-request track-sc2 var(txn.login_code),field(3,.) table {CODES} if valid_code"
+    yield _set("state", "var(txn.login_nonce),sha2(256),hex", "valid_code")
+    is_own = "{ var(txn.login_code),field(2,.),secure_memcmp(txn.login_state) -m bool }"
+    yield _set("new", "var(txn.login_code),field(4,.,0)", f"valid_code {{ sc2_http_req_cnt eq 1 }} {is_own}")
+    yield "acl new_session var(txn.login_new) -m found"
+    yield _set("session", "var(txn.login_new)", "new_session")
+
+
+def _verify(kind: str, source: str) -> Iterator[str]:
+    """Set the variable `kind` to the fields of the variable `source`, if it is signed and has not expired."""
+    given = f"var(txn.login_{source})"
+    found = f"{{ {given} -m reg '^[0-9]+[.][A-Za-z0-9._~-]+[.][0-9A-F]{{64}}$' }} {{ {given} -m len lt 2000 }}"
+    yield f"acl has_{source} {given} -m found"
+    yield _set(f"{source}_fields", f"{given},field(-2,.,0)", found)
+    yield _set_format("text", f"{kind}|%[var(txn.host)]|%[var(txn.login_{source}_fields)]", f"has_{source}")
+    yield _set("mac", f"var(txn.login_text),{_HMAC}", f"has_{source}")
+    is_signed = f"{{ {given},field(-1,.),secure_memcmp(txn.login_mac) -m bool }}"
+    yield _set(kind, f"var(txn.login_{source}_fields)", f"{is_signed} {{ {given},field(1,.),sub(txn.now) gt 0 }}")
+
+
+def _check_groups(route: HttpRoute, folder: Path) -> Iterator[str]:
+    """Define the ACL `admitted`, and set `login_groups` to the user's groups of the route, each after a comma."""
+    yield f"acl logged_out var(txn.login_session),field(2,.) -m str -f {folder}/{_REVOKED}"
+    for group in reversed(route.login_groups):
+        is_member = f"{{ var(txn.login_session),field(3,.) -m str -f {folder}/{_name_list(group)} }}"
+        yield _set("groups", f'str(",{group}"),concat(,txn.login_groups)', f"{is_member} !logged_out")
+    yield "acl admitted var(txn.login_groups) -m found"
+
+
+def _answer_code() -> Iterator[str]:
+    """Answer every request with a code, so that none reaches the app. No answer can begin an endless loop."""
+    back = "https://%[var(txn.login_host)]%[var(txn.login_back)]"
+    yield _set("back", f'pathq,regsub("[?&]?{CODE_PARAMETER}=.*",)', "has_code { path_beg / }")
+    yield _set_format("text", "session|%[var(txn.host)]|%[var(txn.login_new)]", "new_session")
+    session = f"{SESSION_COOKIE}=%[var(txn.login_new)].%[var(txn.login_text),{_HMAC}]; {_ATTRIBUTES}"
+    yield _redirect(back, "new_session admitted", session, f"{STATE_COOKIE}=; Max-Age=0; {_ATTRIBUTES}")
+    yield _answer(403, "You are in no group that has access to this address.", "new_session")
+    # Another tab has finished its login, or has replaced the state.
+    yield _redirect(back, "has_code admitted || valid_code { var(txn.login_nonce) -m found }")
+    late = "This login has expired, or was begun in another browser. Allow cookies, and open the app again."
+    yield _answer(400, late, "has_code")
+
+
+def _send_to_login(route: HttpRoute) -> Iterator[str]:
+    """Redirect browsers that open a page. Scripts could not follow, and other methods would lose their body."""
+    is_page = "{ method GET } { path_beg / } { req.fhdr(accept) -m sub text/html } !{ req.hdr(upgrade) -m found }"
+    yield _set("page", "bool(true)", f"!admitted {is_page}")
+    yield _answer(
+        401, "This address needs a login. Open it in a browser.", "!admitted !{ var(txn.login_page) -m found }"
+    )
+    # HAProxy's random numbers could be predicted.
+    yield _set("nonce", f"uuid,{_HMAC}", "!admitted !{ var(txn.login_nonce) -m reg '^[0-9A-F]{64}$' }")
+    start = "https://%[var(txn.login_host)]"
+    yield _set_format("url", f"{start}%[pathq]", "!admitted")
+    too_long = f"!admitted {{ pathq -m len gt {_LONGEST_RETURN} }}"
+    yield f"http-request set-var-fmt(txn.login_url) {quoted(start)}{literal(route.path)} if {too_long}"
+    state, url = "%[var(txn.login_nonce),sha2(256),hex]", "%[var(txn.login_url),ub64enc]"
+    yield _set_format("ticket", f"%[date({TICKET_LIFETIME_S})].{state}.{identify_route(route)}.{url}", "!admitted")
+    yield _set_format("text", "ticket||%[var(txn.login_ticket)]", "!admitted")
+    ticket = f"%[var(txn.login_ticket)].%[var(txn.login_text),{_HMAC}]"
+    cookie = f"{STATE_COOKIE}=%[var(txn.login_nonce)]; Max-Age={TICKET_LIFETIME_S}; {_ATTRIBUTES}"
+    yield _redirect(f"https://%[var(txn.login_dashboard)]/enter?ticket={ticket}", "!admitted", cookie)
+
+
+def _refuse_neighbours() -> Iterator[str]:
+    """Refuse writes and WebSockets from pages of neighbouring domains, for which browsers send the cookie, too."""
+    writes = "!{ method GET HEAD OPTIONS } { req.hdr(sec-fetch-site) -m str same-site cross-site }"
+    is_own = "{ req.fhdr(origin),regsub(^https://,),host_only,rtrim(.),strcmp(txn.host) eq 0 }"
+    connects = f"{{ req.hdr(upgrade) -m found }} {{ req.hdr(origin) -m found }} !{is_own}"
+    yield _answer(403, "Pages of other domains cannot use this login.", f"{writes} || {connects}")
+
+
+def _set(variable: str, expression: str, condition: str) -> str:
+    return f"http-request set-var(txn.login_{variable}) {quoted(expression)} if {condition}"
+
+
+def _set_format(variable: str, text: str, condition: str = "") -> str:
+    return f"http-request set-var-fmt(txn.login_{variable}) {quoted(text)}" + (f" if {condition}" if condition else "")
+
+
+def _answer(status: int, text: str, condition: str, headers: str = "") -> str:
+    body = f'content-type text/plain string "{text}\\n"'
+    return f"http-request return status {status} {body} hdr Cache-Control no-store{headers} if {condition}"
+
+
+def _redirect(location: str, condition: str, *cookies: str) -> str:
+    headers = "".join(f" hdr Set-Cookie {quoted(cookie)}" for cookie in cookies)
+    return _answer(302, "Found", condition, f" hdr Location {quoted(location)}{headers}")

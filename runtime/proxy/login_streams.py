@@ -1,0 +1,70 @@
+"""Ends the WebSockets and other open requests of users who have lost their access to a route with a login.
+
+HAProxy checks a login only at the start of a request. It notes each open request in a table, which is compared with the
+present members and tokens. Source: management manual of HAProxy 2.6, §9.3.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Mapping
+
+import structlog
+import trio
+
+from consensus.model.http_route import HttpRoute
+from runtime.proxy.haproxy import Haproxy, ProxyError
+from runtime.proxy.login import NO_LOGINS, STREAMS, Logins
+
+log = structlog.get_logger()
+
+LOOK_S = 10.0
+_ENTRY = re.compile(r"key=([^|\s]+)\|([^|\s]+)\|(\S+) use=[1-9]")
+_STREAM = re.compile(r"^(0x[0-9a-f]+): proto=\S+ src=(\S+) fe=\S+ be=(\S+)", re.MULTILINE)
+
+
+class LoginStreams:
+    """Looks at the open requests of all workers every `LOOK_S`, while a route has a login."""
+
+    def __init__(self, haproxy: Haproxy) -> None:
+        self._haproxy = haproxy
+        self._routes: Mapping[str, HttpRoute] = {}
+        self._logins = NO_LOGINS
+        self._needed = trio.Event()
+
+    def note(self, routes: Mapping[str, HttpRoute], logins: Logins) -> None:
+        """Note the routes with a login, by target, and who has access now."""
+        self._routes, self._logins = routes, logins
+        if routes:
+            self._needed.set()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            if not self._routes:
+                self._needed = trio.Event()
+                await self._needed.wait()
+            await trio.sleep(LOOK_S)
+            try:
+                processes = await self._haproxy.processes()
+                for worker in () if processes is None else processes.workers:
+                    await self._cut(worker)
+            except ProxyError as error:
+                log.warning("proxy_silent", reason=str(error))
+
+    async def _cut(self, worker: int) -> None:
+        table, now_s = await self._haproxy.ask(f"@!{worker} show table {STREAMS}"), time.time()
+        ended = {
+            (client, target)
+            for client, target, session in _ENTRY.findall(table)
+            if target in self._routes and not self._logins.admits(self._routes[target], session, now_s)
+        }
+        if not ended:
+            return
+        listed = _STREAM.findall(await self._haproxy.ask(f"@!{worker} show sess"))
+        streams = [stream for stream, client, target in listed if (client, target) in ended]
+        for stream in streams:
+            await self._haproxy.ask(f"@!{worker} shutdown session {stream}")
+        if streams:
+            log.info("proxy_connections_cut", count=len(streams), reason="their logins have ended")
