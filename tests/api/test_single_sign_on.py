@@ -339,6 +339,20 @@ async def test_a_stack_from_git_deploys_only_while_its_owner_is_vouched_for(site
         find_owner(NOW_S)
 
 
+async def test_a_lagging_node_catches_up_before_it_refuses(site: Site) -> None:
+    world, key = site.world, await site.create_key(await site.log_in())
+    world.clock.now_s += 30 * 86400
+    person = {"issuer": site.provider.url, "subject": "1", "name": "ann", "provider_groups": ("ops",)}
+    login = commands.RecordProviderLogin(**person, credentials_version=5, flow_id="f", flow_expires_at_s=0)
+    world.cluster.lag(lambda: world.propose(login))
+    assert await get_status(key) == 200
+    provider = world.fsm.state.login_providers["company"]
+    for path, body in (("/auth/sso/start", {"provider": "company"}), ("/auth/sso/finish", await site.start())):
+        await world.propose(commands.DeleteLoginProvider("company"))
+        world.cluster.lag(lambda: world.propose(commands.CreateLoginProvider(provider)))
+        assert (await site.anybody.send("POST", path, body))[0] == 200
+
+
 async def test_changes_of_the_provider_hold_at_once(site: Site) -> None:
     ann = await site.log_in(groups=["ops", "shop"])
     key = await site.create_key(ann)

@@ -51,6 +51,15 @@ def _list_chains(name: str) -> Iterator[list[Request]]:
         ("DELETE", f"/alert-receivers/{name}", None),
         ("DELETE", f"/security/secrets/{name}", None),
     ]
+    provider = {"issuer": f"https://{name}.test", "client_id": name, "dashboard_url": "https://hive.test"}
+    yield [
+        ("POST", "/groups", {"name": name}),
+        ("POST", "/login-providers", {"name": name, **provider, "mappings": [{"provider_group": "a", "group": name}]}),
+        ("GET", f"/login-providers/{name}", None),
+        ("PUT", f"/login-providers/{name}", provider),
+        ("DELETE", f"/login-providers/{name}", None),
+        ("DELETE", f"/groups/{name}", None),
+    ]
     yield [
         ("POST", "/priority-classes", {"name": name, "value": 0}),
         ("POST", "/deploy", {**app, "priority_class": name}),

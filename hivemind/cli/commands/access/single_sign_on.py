@@ -43,7 +43,7 @@ def sign_on(session: Session, provider: str | None, *, has_browser: bool) -> dic
 
 
 def can_open_browser() -> bool:
-    """Return whether a browser would appear before the person, and not on a server or as text in this terminal."""
+    """Return whether a browser would open on the user's screen, and not on a server or as text in this terminal."""
     if os.environ.get("BROWSER"):
         return True
     has_display = sys.platform in ("darwin", "win32") or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY")))

@@ -1,0 +1,84 @@
+"""`hivemind login --sso` between a cluster and a browser. tests/dashboard/test_single_sign_on.py has the real ones."""
+
+from __future__ import annotations
+
+import sys
+import webbrowser
+from typing import Any
+
+import click
+import httpx2
+import pytest
+
+from hivemind.cli.commands.access import single_sign_on
+from hivemind.cli.commands.access.single_sign_on import can_open_browser, sign_on
+
+ANSWER = "provider=company&code=c%2Bde&state=ours"
+FINISH = {"provider": "company", "flow": "sealed", "code": "c+de", "state": "ours", "iss": None}
+
+
+class FakeSession:
+    """Has `providers`, and answers the end of a login with its body."""
+
+    def __init__(self, *providers: str) -> None:
+        self._providers = providers
+
+    def ask(self, work: Any, *, anonymous: bool) -> Any:
+        assert anonymous
+        return work(self)
+
+    def get(self, path: str) -> Any:
+        return {"providers": [{"name": name} for name in self._providers]}
+
+    def post(self, path: str, body: dict[str, Any]) -> Any:
+        if path == "/auth/sso/finish":
+            return body
+        return {"authorization_url": f"http://127.0.0.1:{body['terminal_port']}/", "state": "ours", "flow": "sealed"}
+
+
+def test_the_port_waits_for_the_answer_to_its_own_login(monkeypatch: pytest.MonkeyPatch) -> None:
+    def browse(url: str) -> None:
+        with httpx2.Client(trust_env=False, verify=False) as browser:
+            for path in ("favicon.ico", "?provider=company&code=other&state=other", f"?{ANSWER}"):
+                browser.get(url + path)
+
+    monkeypatch.setattr(webbrowser, "open", browse)
+    assert sign_on(FakeSession("company"), None, has_browser=True) == FINISH
+
+
+def test_the_wait_for_the_browser_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(webbrowser, "open", lambda url: False)
+    monkeypatch.setattr(single_sign_on, "WAIT_S", 0.0)
+    with pytest.raises(click.ClickException, match="nobody has logged in"):
+        sign_on(FakeSession("company"), None, has_browser=True)
+
+
+def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = iter((f" {ANSWER} ", "code=c", "state=ours&error=access_denied"))
+    monkeypatch.setattr(click, "prompt", lambda *arguments, **options: next(texts))
+    assert sign_on(FakeSession("company", "other"), "company", has_browser=False) == FINISH
+    for expected in ("expected the whole text", "refused the login: 'access_denied'"):
+        with pytest.raises(click.ClickException, match=expected):
+            sign_on(FakeSession("company"), None, has_browser=False)
+
+
+@pytest.mark.parametrize(
+    ("providers", "wanted", "expected"),
+    [((), None, "has no login provider"), (("a", "b"), None, "one of a, b"), (("a",), "b", "one of a")],
+)
+def test_the_provider_must_be_clear(providers: tuple[str, ...], wanted: str | None, expected: str) -> None:
+    with pytest.raises(click.ClickException, match=expected):
+        sign_on(FakeSession(*providers), wanted, has_browser=False)
+
+
+@pytest.mark.parametrize(
+    ("variables", "expected"),
+    [((), False), (("DISPLAY",), True), (("DISPLAY", "SSH_CONNECTION"), False), (("BROWSER", "SSH_CONNECTION"), True)],
+)
+def test_a_browser_opens_only_on_the_users_screen(
+    monkeypatch: pytest.MonkeyPatch, variables: tuple[str, ...], expected: bool
+) -> None:
+    monkeypatch.setattr(sys, "platform", "linux")
+    for name in ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY", "SSH_CONNECTION"):
+        monkeypatch.setenv(name, "set" if name in variables else "")
+    assert can_open_browser() is expected
