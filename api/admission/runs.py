@@ -1,10 +1,14 @@
-"""What a run that deploys a stack may ask of the API, besides the limits of `Identity.reach`."""
+"""What a run that deploys a stack may ask of the API, besides the limits of `Identity.reach`, and who may steer it."""
 
 from __future__ import annotations
 
+from api.admission.host_access.programs import CHANGE_NODES, PERMISSION, Author
 from api.auth.identity import Identity
-from api.http.errors import PermissionDenied
+from api.auth.run_identity import find_owner_identity
+from api.http.errors import AuthenticationFailed, PermissionDenied
 from consensus import commands
+from consensus.model.namespace import short
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 _REQUESTS = frozenset(
@@ -58,3 +62,33 @@ def admit_from_run(state: State, identity: Identity, command: commands.AnyComman
     for policy in touched:
         if policy is not None and policy.namespace != identity.run.namespace:
             raise PermissionDenied(f"network policy {policy.name!r} is not of namespace {identity.run.namespace!r}")
+
+
+def admit_variables(state: State, author: Author, command: commands.AnyCommand, now_s: float) -> None:
+    """Raise PermissionDenied if `command` sets variables of a stack whose owner has more power over nodes.
+
+    A variable can name a path to mount, or the image of a privileged service.
+    """
+    match command:
+        case commands.CreateSecret():
+            secret = command.row
+        case commands.UpdateSecret() if command.value is not None and command.name in state.secrets:
+            secret = state.secrets[command.name]
+        case _:
+            return
+    pipeline = find_stack_pipeline(state, secret.namespace)
+    # The cluster refuses commands for other namespaces, and a refusal here would tell what is in them.
+    if pipeline is None or author.may_change_nodes or not author.reach.holds(secret.namespace):
+        return
+    config = pipeline.spec.stack_config
+    if config is None or short(secret.name) not in config.secrets.values():
+        return
+    try:
+        owner = find_owner_identity(state, pipeline, now_s)
+    except AuthenticationFailed:
+        return  # Nothing is deployed until somebody takes the stack over.
+    if not owner.reach(CHANGE_NODES).nowhere:
+        raise PermissionDenied(
+            f"secret {short(secret.name)!r} has variables of stack {pipeline.namespace!r}, which is deployed with the"
+            f" rights of {owner.username}, so this needs permission {PERMISSION}; save the stack as a user without it"
+        )

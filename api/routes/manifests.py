@@ -54,8 +54,9 @@ async def apply_manifests(call: Call) -> Response:
     body = await call.decode_body(ManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
     contents, earlier = list_existing_contents(call.state, namespace), list_earlier_apps(call.state, namespace)
-    # A stack from git is all that its files describe, so nothing stays of earlier files.
-    owner = None if call.identity.run is None else Owner(LABEL, namespace)
+    # A stack from git is all that its files describe, so nothing stays of earlier files. It takes over what
+    # was applied by hand, before the move to git or as a quick repair.
+    owner = None if call.identity.run is None else Owner(LABEL, namespace, adopts=True)
     earlier = earlier if owner is None else {}
     # In a thread, because large manifests take longer than the event loop may be held.
     wanted = await trio.to_thread.run_sync(translate_manifests, body.objects, namespace, contents, earlier)

@@ -640,6 +640,7 @@ class World:
             plan_deploy=self._plan,
             token_key=lambda: self.token_key,
             previous_token_key=lambda: self.previous_token_key,
+            run_key=b"of runs",
             seal=lambda plain: plain,
             join_token=self._join_token,
             rotate_member_key=self._rotate_member_key,

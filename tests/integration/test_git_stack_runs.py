@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import httpx2
 import pytest
 
 from tests.support.cluster import Cluster
@@ -44,11 +45,20 @@ spec:
           command: [sh, -c, "{_SLEEP}"]
           env: [{{name: WORD, value: "VALUE"}}]
 """
+_HOOK = f"""
+apiVersion: batch/v1
+kind: Job
+metadata: {{name: migrate, annotations: {{helm.sh/hook: "pre-install,pre-upgrade"}}}}
+spec:
+  backoffLimit: 0
+  template:
+    spec: {{restartPolicy: Never, containers: [{{name: main, image: "{BUSYBOX_IMAGE}", command: ["COMMAND"]}}]}}
+"""
 
 
 class Site:
-    def __init__(self, client, git):
-        self.client, self.git = client, git
+    def __init__(self, cluster, client, git):
+        self.cluster, self.client, self.git = cluster, client, git
 
     def ask(self, method, path, body=None):
         answer = self.client.request(method, f"/api{path}", json=body)
@@ -59,11 +69,12 @@ class Site:
         spec = {"repository_url": self.git.url, "stack_config": {"path": name, **config}, **dict(more)}
         self.ask("POST", "/cicd/pipelines", {"name": name, "namespace": name, **spec})
 
-    def push(self, name, files):
+    def push(self, name, files, meanwhile=lambda place: None):
         """Return the ended run, with its log."""
         self.git.push("A change", files)
         run_id = self.ask("POST", f"/cicd/pipelines/{name}/trigger")["run_id"]
         place = f"/cicd/pipelines/{name}/runs/{run_id}"
+        meanwhile(place)
         wait_until(
             lambda: self.ask("GET", place)["end_time"], 180.0, lambda: str(self.ask("GET", f"{place}/log")), poll_s=0.5
         )
@@ -96,7 +107,7 @@ def site(docker_host, tmp_path_factory) -> Iterator[Site]:
             ) as cluster,
             cluster.client(1) as client,
         ):
-            yield Site(client, git)
+            yield Site(cluster, client, git)
 
 
 def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
@@ -153,9 +164,46 @@ def test_a_chart_is_installed_and_upgraded(site):
         "chart/values.yaml": "word: default",
         "chart/templates/app.yaml": _DEPLOYMENT.replace("NAME", "web").replace("VALUE", "{{ .Values.word }}"),
         "chart/templates/claim.yaml": claim,
+        "chart/templates/hook.yaml": _HOOK.replace("COMMAND", "true"),
         "production.yaml": "word: ${WORD}",
     }
     site.deploy("chart", files)
     assert (site.list_apps("chart"), site.get_app("chart", "web")["env"]["WORD"]) == (["web"], "one")
     site.deploy("chart", {"production.yaml": "", "chart/templates/claim.yaml": ""})
     assert (site.get_app("chart", "web")["env"]["WORD"], site.list_volumes("chart")) == ("default", {"rows"})
+    broken = {"production.yaml": "word: new", "chart/templates/hook.yaml": _HOOK.replace("COMMAND", "false")}
+    run = site.push("chart", broken)
+    assert (run["status"], "migrate" in run["message"].partition("\n")[0]) == ("failed", True), run
+    assert site.get_app("chart", "web")["env"]["WORD"] == "default"
+
+
+def test_a_member_of_a_tenant_deploys_until_they_are_removed(site):
+    login = {"username": "joe", "password": "a long enough phrase"}
+    site.ask("POST", "/tenants", {"name": "team", "namespaces": ["team"]})
+    site.ask("POST", "/tenants/team/members", {**login, "role": "operator"})
+    with httpx2.Client(base_url=site.cluster.node(1).url, auth=tuple(login.values())) as client:
+        Site(site.cluster, client, site.git).follow("team")
+    files = {"compose.yaml": _COMPOSE, "Dockerfile": _DOCKERFILE, "word": "one", "data/seed": "1"}
+    site.deploy("team", {**{f"team/{name}": text for name, text in files.items()}, "shared/motd": "hello"})
+    run = site.push("team", {"team/compose.yaml": f"{_COMPOSE}    privileged: true\n"})
+    assert (run["status"], "need permission nodes:update" in run["message"]) == ("failed", True), run
+    site.ask("DELETE", "/tenants/team/members/joe")
+    run = site.push("team", {"team/compose.yaml": _COMPOSE})
+    assert (run["status"], "the stack's owner" in run["message"]) == ("failed", True), run
+
+
+def test_a_deploy_is_finished_after_its_daemon_was_killed(site):
+    def kill_in_rollout(place):
+        wait_until(lambda: site.get_app("crash", "web")["deployment_id"], 90.0, "the rollout", poll_s=0.1)
+        assert site.ask("GET", place)["end_time"] is None
+        site.cluster.node(1).kill9()
+        site.cluster.node(1).start()
+        site.cluster.wait_ready([1])
+
+    site.follow("crash")
+    files = {"compose.yaml": "services: {web: {build: .}}", "Dockerfile": _DOCKERFILE, "word": "one"}
+    site.deploy("crash", {f"crash/{name}": text for name, text in files.items()})
+    before = site.get_app("crash", "web")["image_digest"]
+    run = site.push("crash", {"crash/word": "two"}, kill_in_rollout)
+    assert run["status"] == "success", run
+    assert site.get_app("crash", "web")["image_digest"] != before

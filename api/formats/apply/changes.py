@@ -103,7 +103,8 @@ def plan_changes(
     present = {
         short(app.name): app
         for app in state.apps.values()
-        if app.spec.namespace == namespace and (owner is None or app.spec.labels.get(owner.label) == owner.name)
+        if app.spec.namespace == namespace
+        and (owner is None or owner.claims(app.spec.labels, is_wanted=short(app.name) in wanted.apps))
     }
     if prune:
         # First, because another app may take over a published port.
@@ -247,7 +248,7 @@ def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None
                 yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
     for name, spec in wanted.jobs.items():
         job = present.get(name)
-        if job is not None and owner is not None and job.spec.labels.get(owner.label) != owner.name:
+        if job is not None and owner is not None and not owner.claims(job.spec.labels, is_wanted=True):
             raise Misplaced(f"job {name!r} of namespace {namespace!r} does not belong to the {owner}")
         if job is not None and name in wanted.repeated:
             yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))

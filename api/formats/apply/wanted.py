@@ -45,10 +45,19 @@ class ComposeContent(Struct, frozen=True, kw_only=True):
 
 
 class Owner(Struct, frozen=True):
-    """What apps and jobs belong to: those whose `label` has the value `name`."""
+    """What apps and jobs belong to: those whose `label` has the value `name`.
+
+    Attributes:
+        adopts: whether it takes over the apps and jobs that it wants, unless they are those of a Helm release.
+    """
 
     label: str
     name: str
+    adopts: bool = False
+
+    def claims(self, labels: Mapping[str, str], *, is_wanted: bool) -> bool:
+        """Return whether an app or job with these labels is its own."""
+        return labels.get(self.label) == self.name or (self.adopts and is_wanted and OWNER not in labels)
 
     def __str__(self) -> str:
         return f"{self.label.rpartition('.')[2]} {self.name!r}"

@@ -56,6 +56,7 @@ from consensus.model.origin import Guard
 from consensus.model.secret import Secret
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_homes
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -414,7 +415,8 @@ class Change:
     def _translate(self, documents: Iterable[Document]) -> Wanted:
         existing = list_existing_contents(self._call.state, self.namespace)
         wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
-        if self._call.identity.run is not None:
+        # Also in a rollback by hand, or the apps would leave their stack.
+        if self.name == self.namespace and find_stack_pipeline(self._call.state, self.name) is not None:
             wanted = wanted.add_labels({LABEL: self.namespace})
 
         def labelled(contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:

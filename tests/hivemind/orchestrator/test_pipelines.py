@@ -19,6 +19,7 @@ from consensus.model.pipeline import (
 )
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRun, RunState
+from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep, StepSecret
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.task import TaskState, TaskStatus
@@ -374,3 +375,19 @@ def test_a_trigger_says_why_no_run_can_begin() -> None:
 def test_the_first_problem_of_a_pipeline(changes: dict[str, Any], field: str | None) -> None:
     spec = PipelineSpec(**{"repository_url": URL, **changes})
     assert next((name for name, _ in spec.problems()), None) == field
+
+
+def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_lost() -> None:
+    feed = _feed()
+    spec = PipelineSpec(repository_url=URL, stack_config=PipelineStack())
+    feed.accepted(c.CreatePipeline(Pipeline(name="shop", namespace="shop", spec=spec)))
+    name = next(row.name for row in feed.state.pipelines.values() if row.namespace == "shop")
+    run_id, later = _trigger(feed, name), _trigger(feed, name)
+    _plan(feed)
+    feed.accepted(c.AdvancePipelineRun(run_id=run_id, attempt=1, step="deploy", commit=Commit(hash="a" * 40)))
+    assert pipelines.plan(feed.state, 0.0)[0] == []
+    feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
+    _plan(feed)
+    run = _run(feed, run_id)
+    assert (run.node_id, run.attempt, run.step, run.commit) == ("n2", 2, "clone", Commit(hash="a" * 40))
+    assert _run(feed, later).status is RunState.PENDING

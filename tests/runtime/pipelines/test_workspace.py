@@ -64,3 +64,29 @@ def test_a_hard_link_whose_first_name_is_left_out_becomes_a_file(tmp_path: Path)
             file = tar.extractfile(name)
             assert file is not None
             assert file.read() == b"program"
+
+
+def test_the_files_of_steps_are_unpacked_with_their_modes_and_links(tmp_path: Path) -> None:
+    source = tmp_path / "source"
+    _packed(tmp_path, {"bin/run": "program"})
+    (source / "bin/run").chmod(0o4755)
+    (source / "copy").hardlink_to(source / "bin/run")
+    (source / "link").symlink_to("bin")
+    workspace.pack(source, tmp_path / "files.tar")
+    result = workspace.unpack(tmp_path / "files.tar", tmp_path / "result")
+    assert [(result / name).read_text() for name in ("copy", "link/run")] == ["program", "program"]
+    assert (result / "bin/run").stat().st_mode & 0o7777 == 0o755
+
+
+@pytest.mark.parametrize("kind", [tarfile.REGTYPE, tarfile.SYMTYPE])
+@pytest.mark.parametrize("name", ["workspace/link/new", "workspace/../outside/new", "outside/new"])
+def test_nothing_is_unpacked_outside_of_the_folder(tmp_path: Path, name: str, kind: bytes) -> None:
+    (outside := tmp_path / "outside").mkdir()
+    with tarfile.open(tmp_path / "files.tar", "w") as tar:
+        for each, of_kind in (("workspace/link", tarfile.SYMTYPE), (name, kind)):
+            entry = tarfile.TarInfo(each)
+            entry.type, entry.linkname = of_kind, str(outside)
+            tar.addfile(entry)
+    with pytest.raises((OSError, tarfile.TarError)):
+        workspace.unpack(tmp_path / "files.tar", tmp_path / "result")
+    assert list(outside.iterdir()) == []

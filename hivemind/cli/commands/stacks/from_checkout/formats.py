@@ -15,7 +15,7 @@ from api.formats.compose.loader.loading import FILE_NAMES, read_project_variable
 from hivemind.cli.commands.stacks.apply import MANIFEST_ENDINGS, read_documents
 from hivemind.cli.commands.stacks.from_checkout.paths import Checkout
 from hivemind.cli.commands.stacks.from_checkout.rollouts import READY_S, wait_until_healthy
-from hivemind.cli.commands.stacks.stack import deploy_project, read_project, show_changes
+from hivemind.cli.commands.stacks.stack import deploy, deploy_project, read_project, show_changes
 from hivemind.cli.connection.session import Session
 from hivemind.cli.inputs.compose_files import find_files_in
 from hivemind.cli.output.printing import warn
@@ -44,7 +44,7 @@ def deploy_files(session: Session, order: StackOrder) -> None:
         case "helm":
             answer = _deploy_chart(session, order, folder, files)
         case _:
-            answer = _deploy_manifests(session, order, files or [folder])
+            answer = _deploy_manifests(session, order, checkout, files or _list_manifests(folder))
     show_changes(session, answer)
     wait_until_healthy(session, answer["objects"])
 
@@ -57,9 +57,14 @@ def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> st
         return "helm"
     if files:
         return "compose" if files[0].is_file() and _SERVICES.search(checkout.read(files[0])) else "kubernetes"
-    if any(path.suffix in MANIFEST_ENDINGS for path in folder.iterdir()):
+    if _list_manifests(folder):
         return "kubernetes"
     raise click.UsageError(f"{folder}: expected {FILE_NAMES[0]}, Chart.yaml or manifests in this folder")
+
+
+def _list_manifests(folder: Path) -> list[Path]:
+    """Hidden files are settings of other tools, such as .gitlab-ci.yml."""
+    return sorted(path for path in folder.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
 
 
 def _read_env(checkout: Checkout, folder: Path, variables: Mapping[str, str]) -> dict[str, str]:
@@ -91,10 +96,15 @@ def _deploy_project(session: Session, order: StackOrder, checkout: Checkout, fil
         read_file=checkout.read,
         check=checkout.check_project,
     )
-    return deploy_project(session, project, source)
+    # Warnings about folders suggest a command, for which they take the parameters of the running one.
+    with click.Context(deploy) as context:
+        context.params = {"name": order.stack, "files": order.config.files, "profiles": order.config.profiles}
+        return deploy_project(session, project, source)
 
 
-def _deploy_manifests(session: Session, order: StackOrder, files: Sequence[Path]) -> dict[str, Any]:
+def _deploy_manifests(session: Session, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> dict[str, Any]:
+    for file in files:
+        checkout.require(str(file), file)
     objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
     body = {"objects": objects, "namespace": order.stack}
     answer: dict[str, Any] = session.ask(lambda client: client.post("/manifests", body))
