@@ -23,11 +23,11 @@ def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
     if run is None or not state.is_attempt_running(claims.run_id, claims.attempt):
         raise AuthenticationFailed("the run has ended, or was given to another node")
     pipeline = state.pipelines[run.pipeline]
+    owner = find_owner_identity(state, pipeline, now_s)
     # The attempt executes the earlier spec, whose author must not get the rights of the new owner.
     if pipeline.owner != claims.owner:
         raise AuthenticationFailed("the stack got another owner during this run")
     scope = RunScope(id=run.id, attempt=run.attempt, pipeline=pipeline.name, namespace=pipeline.namespace)
-    owner = find_owner_identity(state, pipeline, now_s)
     return replace(owner, run=scope, login=f"run:{short(pipeline.name)}", session_id=run.id)
 
 

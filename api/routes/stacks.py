@@ -25,6 +25,8 @@ from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
+from api.formats.helm.releases import find_release_secret
+from api.formats.helm.secrets import plan_deletion
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Raw, Response, Stream
@@ -196,7 +198,7 @@ async def get_stack_file(call: Call) -> Response:
 async def delete_stack(call: Call) -> Response:
     """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
 
-    A stack from a repository stops following it, and loses its jobs, too.
+    A stack from a repository stops following it, and loses its jobs, network policies and Helm release, too.
     """
     name, apps = call.path["stack_name"], _apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
@@ -208,6 +210,8 @@ async def delete_stack(call: Call) -> Response:
         refuse_other_users(call.state, volumes, {*(app.name for app in apps), *jobs})
         names += [f"volumes/{short(key)}" for key in volumes]
     more, _ = await plan_storage(call, name, None)
+    if detachment:
+        more = {**more, **_plan_other_deletions(call, name)}
     # `force`, because the containers of the apps still end.
     operations = [
         Operation("DELETE", f"/{each}?namespace={name}{'&force=true' if each.startswith('volumes/') else ''}")
@@ -215,6 +219,20 @@ async def delete_stack(call: Call) -> Response:
     ]
     await run_atomically(call, [*detachment.values(), *operations, *more.values()], titles=[*detachment, *names, *more])
     return Response(Message(name=name, message="Stack deleted successfully"))
+
+
+def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
+    """Return the deletions of what manifests or a chart have added to a stack, as far as the user may do them."""
+    operations = {}
+    if call.identity.reach(Need(Access.OPERATE, "network-policies:delete")).holds(None):
+        for policy in call.state.network_policies.values():
+            if policy.namespace == stack and policy.labels.get(LABEL) == stack:
+                path = f"/security/network-policies/{policy.name}"
+                operations[f"network-policy {policy.name}"] = Operation("DELETE", path)
+    release = find_release_secret(call.state, stack, stack)
+    if release is not None and call.identity.reach(Need(Access.OPERATE, "secrets:delete")).holds(stack):
+        operations[f"release {stack}"] = plan_deletion(release)
+    return operations
 
 
 def plan_detachment(state: State, stack: str) -> dict[str, Operation]:

@@ -117,5 +117,5 @@ class StackDeploys:
 
 def _make_claims(pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
     if pipeline.owner is None:
-        raise StepFailed(f"the stack has no owner; {TAKE_OVER}")
+        raise StepFailed(f"the stack's owner was deleted; {TAKE_OVER}")
     return run_tokens.RunClaims(run.id, run.attempt, pipeline.owner)

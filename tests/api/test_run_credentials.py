@@ -215,3 +215,26 @@ async def test_the_port_of_runs_answers_only_their_tokens_and_has_no_rate_limit(
             assert (await client.get("/api/apps", headers=admin.headers)).status_code == 403
             assert (await client.post("/api/auth/login", json={})).status_code == 403
         shutdown.set()
+
+
+async def test_a_chart_is_a_stack_and_goes_with_it(world, admin):
+    _, run = await begin_run(world, admin)
+    policy = {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "NetworkPolicy",
+        "metadata": {"name": "closed"},
+        "spec": {"podSelector": {}},
+    }
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "rows"}, "spec": {}}
+    body = {
+        "name": "shop",
+        "namespace": "shop",
+        "chart": "oci://charts.invalid/shop",
+        "values": {"objects": [policy, claim]},
+    }
+    status, answer = await run.send("POST", "/helm/releases", body)
+    assert status < 300, answer
+    assert ((await admin.get("/stacks/shop"))["apps"], len(world.fsm.state.network_policies)) == (1, 1)
+    assert (await admin.send("DELETE", "/stacks/shop"))[0] == 200
+    assert (await admin.get("/helm/releases"))["releases"] == []
+    assert [len(getattr(world.fsm.state, table)) for table in ("apps", "network_policies", "volumes")] == [0, 0, 1]

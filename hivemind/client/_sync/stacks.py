@@ -76,6 +76,6 @@ class SyncStackMethods(SyncOperations):
     def delete_stack(self, name: str, *, volumes: bool = False) -> models.Done:
         """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
 
-        A stack from a repository stops following it, and loses its jobs, too.
+        A stack from a repository stops following it, and loses its jobs, network policies and Helm release, too.
         """
         return typed(self.delete(f"/stacks/{path_part(name)}", volumes=volumes), models.Done)

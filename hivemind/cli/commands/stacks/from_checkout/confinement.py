@@ -46,7 +46,7 @@ def confine(checkout: Path, scratch: Path, api: tuple[str, int]) -> None:
 
 def _list_program_folders() -> list[Path]:
     top = Path(own_packages.__file__).parents[1]
-    own = [top / name for name in ("hivemind", *own_packages.NAMES)]
+    own = [str(top / name) for name in ("hivemind", *own_packages.NAMES)]
     python = [sysconfig.get_path(name) for name in ("stdlib", "platstdlib")]
     return [Path(os.path.realpath(each)) for each in (*own, *python, *site.getsitepackages())]
 

@@ -19,7 +19,7 @@ READY_S = 600.0
 
 def wait_until_healthy(session: Session, changes: Sequence[dict[str, Any]]) -> None:
     """Wait for each of the objects in a deploy's answer. Raises click.ClickException, which names the failed apps."""
-    failures = []
+    failures: list[str] = []
     # Rollouts first: each has its verdict, and is undone if need be, before a new app can take all of READY_S.
     for change in sorted(changes, key=lambda change: not change.get("deployment_id")):
         deployment_id = change.get("deployment_id")
