@@ -139,6 +139,8 @@ def assemble(
         for target in targets
         if target.name in access and access[target.name].problem
     ]
+    if logins.problem:
+        problems += [(each.route.domain, f"login: {logins.problem}") for each in targets if each.route.login_groups]
     return Assembled(
         config=config, certificates=certificates, relayed=relayed, problems=problems, digests=digests, logins=logins
     )

@@ -212,7 +212,7 @@ def compile_config(
     guards = guard_maps(plain.by_path)
     has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
     scripts = _scripts(targets, access)
-    has_logins = any(target.route.login_groups for target in targets)
+    has_logins = not logins.problem and any(target.route.login_groups for target in targets)
     sections = [("", _global(surroundings, scripts, [login.define_key(logins)] if has_logins else []))]
     ports = (("http", listening.http_port), ("https", listening.https_port))
     for name, port in ports:

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from consensus.model.http_route import HttpRoute
 from consensus.store.state import State
-from runtime.proxy.encoding import Unencodable, bare_name, literal, quoted
+from runtime.proxy.encoding import bare_name, literal, quoted
 from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject
 
 SESSION_COOKIE, STATE_COOKIE = "__Host-hivemind_login", "__Host-hivemind_state"
@@ -79,7 +79,7 @@ def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, dom
 def make_lists(route: HttpRoute, logins: Logins) -> dict[str, frozenset[str]]:
     """Return the lists that the rules of `route` read, by file. Raises Unencodable."""
     members = {_name_list(group): logins.members.get(group, frozenset()) for group in route.login_groups}
-    return {**members, _REVOKED: logins.revoked} if members else {}
+    return {**members, _REVOKED: logins.revoked} if members and not logins.problem else {}
 
 
 def _name_list(group: str) -> str:
@@ -104,7 +104,9 @@ def take_cookies() -> Iterator[str]:
 def guard(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port: int) -> Iterator[str]:
     """Yield the rules of the backend `name`. Only members of the route's groups get past them. Raises Unencodable."""
     if logins.problem:
-        raise Unencodable(f"login: {logins.problem}")
+        # A route that is left out would lose its certificate, so that browsers could show no reason.
+        yield _answer(503, "The login of this address cannot be checked. `hivemind domain info` says why.", "TRUE")
+        return
     yield "http-request set-var(txn.now) date"
     yield "http-request set-var(txn.login_host) var(txn.host)"
     yield _set_format("dashboard", bare_name(logins.domain))

@@ -2,13 +2,15 @@
 
 import http.server
 import json
+import posixpath
+import re
 import secrets
 import socket
 import ssl
 import threading
 import time
 from contextlib import contextmanager, suppress
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 import httpx2
 import pytest
@@ -51,15 +53,18 @@ class Echo(http.server.BaseHTTPRequestHandler):
         if self.headers["upgrade"]:
             accept = b"sec-websocket-accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo="
             self.wfile.write(b"HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: websocket\r\n%b\r\n\r\n" % accept)
-            with suppress(ConnectionError):
-                while data := self.rfile.read(1):
-                    self.wfile.write(data)
+            while data := self.rfile.read(1):
+                self.wfile.write(data)
             self.close_connection = True
             return
         body = json.dumps({"path": self.path, "headers": [[k.lower(), v] for k, v in self.headers.items()]}).encode()
         self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
 
     do_POST = do_GET
+
+    def handle(self):
+        with suppress(ConnectionError):
+            super().handle()
 
 
 @contextmanager
@@ -270,14 +275,14 @@ def test_websockets_and_writes_need_a_session_and_a_page_of_the_same_domain(site
 
 @settings(max_examples=60, deadline=None, phases=[Phase.generate])
 @given(path=spellings())
-def test_every_spelling_that_basic_auth_would_guard_needs_the_login(site, path):
-    """`test_guards.py` shows with real servers that the maps are right; here a login is in the same maps."""
+def test_no_spelling_of_a_path_avoids_the_login_over_http_2(site, path):
     answer = get_by_http_2(site, "blog.test", "blog.test", path)
     if answer.startswith("{"):
-        assert not json.loads(answer)["path"].lower().startswith(("/admin/", "/far/", "/key.txt?"))
+        read = unquote(unquote(re.sub(";[^/]*", "", json.loads(answer)["path"].partition("?")[0])))
+        assert not re.match(r"/+(admin/|far/|key\.txt$)", posixpath.normpath(read.lower()))
 
 
-def test_a_login_is_a_guard_like_basic_auth_and_closes_its_route_if_it_cannot_be_checked():
+def test_a_login_is_a_guard_like_basic_auth():
     def compile_with(logins, **guard):
         return compiled(target(tls="auto"), target(tls="auto", path="/admin", **guard), logins=logins)
 
@@ -285,8 +290,6 @@ def test_a_login_is_a_guard_like_basic_auth_and_closes_its_route_if_it_cannot_be
     ours, usual = compile_with(logins, login=STAFF), compile_with(logins, basic_auth="users")
     assert ours.files["folded.paths"] == usual.files["folded.paths"]
     assert ours.guards != compile_with(logins, login=RouteLogin(groups=("ops",))).guards
-    closed = compile_with(Logins(problem="no key"), login=STAFF)
-    assert [(each.route.path, each.problem) for each in closed.left_out] == [("/admin", "login: no key")]
     assert "login" not in usual.text
 
 
@@ -335,6 +338,33 @@ async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, m
                 assert is_open(kept)
             await wait_status("stays", 200)
             assert await net.reloads("n1") == reloads
+
+            async def trust(ranges):
+                before, row = (
+                    await net.reloads("n1"),
+                    Setting(key="domains.trusted_proxies", value=ranges, set_at_s=0.0),
+                )
+                fsm.state = replace(fsm.state, settings=fsm.state.settings.set(row.key, row))
+                await do(CreateGroup(group=replace(group, name=f"wakes-{before[1]}", members=[])))
+
+                async def has_reloaded():
+                    return await net.reloads("n1") != before
+
+                await wait_until_async(has_reloaded, 60, "a reload")
+
+            # Behind a load balancer, in a worker of an earlier configuration, and older than an unused table entry.
+            await trust("127.0.0.0/8")
+            await wait_status("stays", 200)
+            with websocket(address, {**cookies["stays"], "x-forwarded-for": "198.51.100.1"}, port) as (_, tls):
+                await trust("127.0.0.0/8,10.0.0.0/8")
+                await trust("127.0.0.0/8")
+                assert is_open(tls)
+                await do(DeleteUser(user_id="stays"))
+                await wait(lambda: not is_open(tls), "the end of the old worker's WebSocket")
             fsm.state = replace(fsm.state, settings=fsm.state.settings.delete(api.key))
             await do(DeleteUser(user_id="leaves"))
-            await wait_status("stays", 503)
+
+            def is_closed():
+                return "cannot be checked" in ask(address, "https://wiki.test/", cookies["stays"], port=port).text
+
+            await wait(is_closed, "the answer without a domain of the dashboard")
