@@ -56,6 +56,7 @@ LOGIN_PROVIDER = {
 }
 SOURCE = {name: value for name, value in PIPELINE.items() if name not in ("name", "deployment_config")}
 VARIABLES = {"variables": ENV, "variables_secret": NAMED, "secret_variables": {"KEY": NAMED}}
+PREVIEWS = {"previews": {"domain": "preview.test", "variables": ENV, "variables_secret": NAMED}}
 PROVIDER = {"name": "it", "provider_type": "hetzner", "region": "fsn1", "secret": NAMED}
 RECEIVERS = {
     "webhook": {"url": "https://chat.test", "secret": NAMED},
@@ -101,6 +102,8 @@ PLANTED: list[tuple[str, Any]] = [
     ("POST /cicd/pipelines/it/trigger", {}),
     ("POST /security/secrets/create", {"name": NAMED, "namespace": "git", "value": SECRET}),
     ("PUT /stacks/git/source", {**SOURCE, "stack_config": VARIABLES}),
+    ("POST /security/secrets/create", {"name": NAMED, "namespace": "copied", "value": SECRET}),
+    ("PUT /stacks/copied/source", {"repository_url": "https://example.com/ann/web", "stack_config": PREVIEWS}),
     ("POST /volumes/create", {"name": "it", **CIFS, "mount_options": f"username=ann,password={SECRET}"}),
     ("POST /volumes/create", {"name": "data"}),
     ("POST /backup-schedules", SCHEDULE),
@@ -253,6 +256,7 @@ async def read_everything(world: World, name: str) -> dict[str, str]:
     client, headers, state = world.app.test_client(), await world.login(name), world.fsm.state
     ids = {"it", "job", "chart", "stack", "git", "team", "it.test", NAMED, *RECEIVERS, *state.tasks, *state.deployments}
     runs = {*state.runs, *state.pipeline_runs}
+    ids.add("copied")
     paths = {
         re.sub(r"\{\w+\}", each, route.path.replace("{run_id}", run))
         for route in all_routes()

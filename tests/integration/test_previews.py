@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.reader import Reader
 from tests.integration.test_git_stack_runs import Site
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
@@ -32,7 +34,7 @@ def cluster(gitea, docker_host, tmp_path, monkeypatch):
         yield made
 
 
-def test_a_preview_follows_its_request_and_gets_nothing_of_production(gitea, cluster):
+def test_a_preview_follows_its_request_and_gets_nothing_of_production(gitea, cluster, tmp_path):
     repository = gitea.create_repository("shop")
     repository.push("Begin", {"compose.yaml": _COMPOSE, "Dockerfile": _DOCKERFILE, "word": "one"})
     with cluster.client(1) as client:
@@ -77,3 +79,6 @@ def test_a_preview_follows_its_request_and_gets_nothing_of_production(gitea, clu
         wait_for("deployed", third)
         repository.merge(number)
         assert wait_for("ended", third)["message"] == "the request was merged"
+
+    words = {"preview.example.com": "preview.test", "rm shop 7": f"rm shop {number}"}
+    Reader(cluster, tmp_path, words).follow(*pages(["previews"]))

@@ -26,6 +26,7 @@ manifests.py         Kubernetes manifests
 namespaces.py        namespaces
 network_policies.py  network policies
 pipelines.py         pipelines
+previews.py          previews of pull requests
 security.py          scans of images, and security policies
 nodes.py             nodes
 cloud.py             cloud providers, and machines there

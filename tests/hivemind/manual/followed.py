@@ -58,6 +58,7 @@ ELSEWHERE = {
     "extending": "tests/hivemind/manual/test_generated.py",
     "image-scanning": "tests/integration/test_image_scans.py",
     "lost-data": "tests/integration/test_lost_data.py",
+    "previews": "tests/integration/test_previews.py",
     "single-sign-on": "tests/dashboard/test_single_sign_on.py",
     "tls": "tests/integration/test_tls.py",
     "volume-snapshots": "tests/integration/test_volume_snapshots.py",

@@ -57,7 +57,7 @@ def list_previews(session: Session, name: str) -> list[dict[str, Any]]:
 @click.option("--variables-secret", metavar="NAME", help="Secret with variables in the form of a .env file.")
 @add_quota_options
 @pass_session
-def enable(session: Session, name: str, /, **options: Any) -> None:
+def enable(session: Session, name: str, **options: Any) -> None:
     """Turn previews on, or change their settings. When a preview ends, its volumes are deleted, too."""
     settings = _fetch_settings(session, name)
     wanted = _overlay(get_mapping(settings["stack_config"], "previews"), options)

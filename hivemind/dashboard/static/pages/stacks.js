@@ -16,6 +16,7 @@ import { Table } from "../parts/table.js";
 import { ComposeForm } from "./deploy/compose-form.js";
 import { Contents } from "./stacks/contents.js";
 import { FileNote } from "./stacks/last-deploy.js";
+import { Previews } from "./stacks/previews.js";
 
 /** Services that were rolled back run, but the stack is not what was asked for. @param {{stack: any}} props */
 const StackStatus = ({ stack }) => html`<span class="states"><${Status} of=${stack.status} />${stack.failed_updates.length > 0 && html`<${Status} of="deploy failed" tone="bad" />`}</span>`;
@@ -54,6 +55,7 @@ function Stack({ name, tab }) {
     { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
     { path: "file", name: "Compose file", needs: "POST /deploy" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
+    ...(stack.source ? [{ path: "previews", name: "Previews", needs: "GET /apps/{app_name}" }] : []),
   ]
     .filter((one) => may(one.needs, name))
     .map((one) => ({ name: one.name, href: to("stacks", name, one.path), here: one.path === tab }));
@@ -80,6 +82,8 @@ function Stack({ name, tab }) {
       ? html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`
       : tab === "file"
         ? html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`
-        : html`<${Contents} stack=${stack} />`}
+        : tab === "previews"
+          ? html`<${Previews} name=${name} />`
+          : html`<${Contents} stack=${stack} />`}
   <//>`;
 }
