@@ -9,6 +9,7 @@ from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.browser import chromium, faults, load
 from tests.support.cluster import Cluster
+from tests.support.openid_provider import CLIENT_ID, run_provider
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.browser, pytest.mark.haproxy, pytest.mark.soak]
@@ -77,3 +78,16 @@ def test_members_get_in_at_any_node_until_they_lose_the_group_or_log_out(tmp_pat
             wait_until(lambda: admin.get("/api/domains/docs.example.com").is_success, 60, "the new domain")
             load(other, f"{HIVE}domains/docs.example.com")
             expect(other.get_by_text("login for staff, ops")).to_be_visible()
+
+            with run_provider() as provider, browser.new_context(ignore_https_errors=True) as private:
+                spec = {"name": "company", "issuer": provider.url, "client_id": CLIENT_ID, "dashboard_url": HIVE}
+                mappings = [{"provider_group": "ops", "group": "staff"}]
+                admin.post("/api/login-providers", json=spec | {"mappings": mappings}).raise_for_status()
+                provider.secret, provider.metadata = None, {"token_endpoint_auth_methods_supported": ["none"]}
+                page = private.new_page()
+                load(page, f"{WIKI}?a=1#part")
+                page.get_by_role("link", name="Log in with company").click()
+                page.wait_for_url(f"{WIKI}?a=1#part")
+                wait_status(page, 200)
+                admin.delete("/api/login-providers/company").raise_for_status()
+                wait_status(page, 401)

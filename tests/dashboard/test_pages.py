@@ -22,7 +22,7 @@ PAGES = [
     "deploy/compose",
     "deploy?app=web",
     *(f"network/{tab}" for tab in ("ports", "addresses", "policies", "overlay", "services/web")),
-    *(f"users/{tab}" for tab in ("groups", "roles", "keys")),
+    *(f"users/{tab}" for tab in ("groups", "roles", "keys", "providers")),
     *("alerts/silences", "alerts/receivers", "events/audit", "images/nodes", "machines/pools", "machines/providers"),
 ]
 
