@@ -11,6 +11,7 @@ from urllib.parse import unquote, urlsplit
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
+from consensus.model.forward_auth import ForwardAuth
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
 from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, unreadable
@@ -115,6 +116,10 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     def login_groups(self) -> tuple[str, ...]:
         """The groups that the cluster's login admits; none if the route does not have that login."""
         return () if self.login is None else self.login.groups
+
+    @property
+    def forward_auth(self) -> ForwardAuth | None:
+        return None if self.login is None else self.login.forward
 
     @property
     def decoded_path(self) -> str:

@@ -8,6 +8,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from consensus.model.forward_auth import ForwardAuth
+
 _GROUP = re.compile(r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?")
 
 
@@ -16,13 +18,19 @@ class RouteLogin(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
 
     Attributes:
         groups: the groups of the cluster whose members have access. They log in at the domain in `domains.api`.
+        forward: another server that decides instead of the cluster's login.
     """
 
     groups: Annotated[tuple[str, ...], Meta(max_length=100)] = ()
+    forward: ForwardAuth | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field and message."""
-        if not self.groups:
+        if self.forward is not None:
+            yield from ((f"forward.{name}", text) for name, text in self.forward.problems())
+            if self.groups:
+                yield "groups", "expected none with `forward`: that server decides who has access"
+        elif not self.groups:
             yield "groups", "expected at least one group, whose members have access"
         for i, group in enumerate(self.groups):
             if not _GROUP.fullmatch(group):

@@ -178,9 +178,13 @@ class MeshServer:
 
 
 def _exposes(state: State, task: Task, container_port: int) -> bool:
-    """Whether the task's own spec or its service declares the port."""
+    """Whether the task's own spec or its service declares the port, or a route asks for logins at it."""
     app = state.apps.get(task.app)
     services = [state.services.get(name) for name in (() if app is None else app.service_names)]
-    return container_port in state.resolve_spec(task).container_ports or any(
+    if container_port in state.resolve_spec(task).container_ports or any(
         port.target == container_port for service in services if service is not None for port in service.ports
-    )
+    ):
+        return True
+    # Compose files rarely declare the port of a login server.
+    asking = (route.forward_auth for each in state.apps.values() for route in each.spec.routes)
+    return any(auth is not None and auth.server.service_port == container_port for auth in asking)

@@ -88,6 +88,22 @@ def _admitted(
     return frozenset(admitted)
 
 
+def may_connect(state: State, source: Task, target: Task, backend: Backend) -> bool:
+    """Return whether networks, tenants and policies let `source` connect by TCP to `target`, at its `backend`."""
+    own, other = (state.find_isolation(state.resolve_spec(task)) for task in (source, target))
+    address = source.status.ip_address
+    if own is None:
+        # It has the network of its node, or none at all.
+        is_connected = state.resolve_spec(source).network_mode == "host"
+    else:
+        is_connected = not (own.confined or own.internal) if other is None else own.may_connect(other)
+    if address is None or not is_connected:
+        return False
+    policies, port = [policy.everywhere for policy in state.network_policies.values()], backend.container_port
+    may_leave = _is_permitted(state, policies, "egress", source, (target, backend.address), "tcp", port)
+    return may_leave and _is_permitted(state, policies, "ingress", target, (source, address), "tcp", port)
+
+
 class PolicyCheck:
     """Checks connections; caches the policies, and the task of each address, until their tables change."""
 

@@ -9,6 +9,8 @@ refusals   pure: finds the routes that HAProxy refuses
 login      pure: the rules of the cluster's login in front of a route
 login_tokens  pure: its tickets, codes and sessions
 login_streams  ends the open requests of logins that have ended
+auth_servers  pure: finds the replicas that a route's forward authentication asks
+forward_auth  pure: Lua that asks them about each request
 htpasswd   pure: reads files of users and hashed passwords
 apache_hashes  pure: Lua that verifies some of them
 body_limit pure: Lua that limits the size of some requests

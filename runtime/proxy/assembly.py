@@ -21,6 +21,7 @@ from runtime.network.nft.balance import LocalOverlay, is_in
 from runtime.network.policy_check import Clients, clients_of
 from runtime.network.routes import Backend
 from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config
+from runtime.proxy.forward_auth import name_backend
 from runtime.proxy.haproxy import max_connections, worker_user
 from runtime.proxy.htpasswd import users_of
 from runtime.proxy.login import NO_LOGINS, Logins, collect_logins
@@ -135,6 +136,9 @@ def assemble(
     )
     problems = [(each.route.domain, f"route {each.route.path} is left out: {each.problem}") for each in config.left_out]
     problems += [
+        (each.route.domain, each.verifier.problem) for each in targets if each.verifier and each.verifier.problem
+    ]
+    problems += [
         (target.route.domain, access[target.name].problem)
         for target in targets
         if target.name in access and access[target.name].problem
@@ -198,9 +202,14 @@ def _addresses(
     """How the proxy reaches each replica, by target and task, and the replicas that it reaches through the daemon."""
     relayed: list[Backend] = []
     addresses: dict[str, dict[str, str]] = {}
+    groups: dict[str, Sequence[Backend]] = {}
     for target in targets:
-        own = addresses[target.name] = {}
-        for backend in (replica.backend for replica in target.replicas):
+        groups[target.name] = [replica.backend for replica in target.replicas]
+        if target.verifier is not None:
+            groups[name_backend(target)] = target.verifier.backends
+    for name, backends in groups.items():
+        own = addresses[name] = {}
+        for backend in backends:
             if backend.node_id == node.node_id or (overlay is not None and is_in(backend.address, overlay.ranges)):
                 own[backend.task_id] = f"{backend.address}:{backend.port}"
             else:

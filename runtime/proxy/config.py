@@ -20,12 +20,12 @@ from msgspec.structs import replace
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute, wildcard_of
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit, cut_responses, login
+from runtime.proxy import apache_hashes, body_limit, cut_responses, forward_auth, login
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
 from runtime.proxy.paths import foreign_names, guard_maps, path_rules, route_key
-from runtime.proxy.plan import API, PLAIN, RouteTarget
+from runtime.proxy.plan import API, PLAIN, Replica, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
 ADMITTED, REFUSED = "admitted", "refused"
@@ -193,11 +193,11 @@ def compile_config(
                 # The app cannot tell by which route a request has come.
                 checks = [login.STRIP_IDENTITY] if target.app in apps_with_login else []
                 if target.route.login_groups:
-                    port = listening.public_https_port
-                    checks += login.guard(target.name, target.route, logins, surroundings.folder, port)
+                    public_port = listening.public_https_port
+                    checks += login.guard(target.name, target.route, logins, surroundings.folder, public_port)
                 own = _sections(target, access.get(target.name), own_lists, surroundings, checks)
                 own_lists |= login.make_lists(target.route, logins)
-                servers[target.name] = _servers(target, addresses.get(target.name, {}))
+                servers |= _list_servers(target, addresses)
             except Unencodable as error:
                 routed[i] = replace(target, problem=str(error))
             else:
@@ -212,6 +212,10 @@ def compile_config(
     guards = guard_maps(plain.by_path)
     has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
     scripts = _scripts(targets, access)
+    if script := forward_auth.write_script(targets, surroundings.folder):
+        scripts[forward_auth.FILE] = script
+        lines = forward_auth.write_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
+        backends.append((forward_auth.FRONTEND, _section(f"frontend {forward_auth.FRONTEND}", lines)))
     has_logins = not logins.problem and any(target.route.login_groups for target in targets)
     sections = [("", _global(surroundings, scripts, [login.define_key(logins)] if has_logins else []))]
     ports = (("http", listening.http_port), ("https", listening.https_port))
@@ -300,6 +304,9 @@ def _sections(
     if access is not None and access.users:
         users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in access.users if not user.by_lua)
         sections.append((f"{name} users", _section(f"userlist {name}", users)))
+    if target.verifier is not None:
+        verifier = forward_auth.name_backend(target)
+        sections.append((verifier, _section(f"backend {verifier}", forward_auth.write_backend())))
     rules = [*_policy_rules(lists, surroundings), *_backend(target, access, checks, relayed=surroundings.relayed)]
     if target.app == API:
         # URLs of the API may contain tokens, and it has an audit log of its own.
@@ -547,6 +554,8 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], 
     yield from checks
     if access is not None:
         yield from _authentication(target, access)
+    if route.forward_auth is not None:
+        yield from forward_auth.write_rules(target, route.forward_auth)
     redirect = route.redirection
     if redirect is not None:
         if not redirect.keep_path:
@@ -598,12 +607,21 @@ def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
     yield "http-request sc-set-gpt0(0) 1"
 
 
-def _servers(target: RouteTarget, addresses: Mapping[str, str]) -> dict[str, Server]:
+def _list_servers(target: RouteTarget, addresses: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, Server]]:
+    """The servers of the target's backends, by the names of these. Raises Unencodable."""
+    servers = {target.name: _servers(target.replicas, target.route.scheme, addresses.get(target.name, {}))}
+    if (verifier := target.verifier) is not None:
+        name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
+        servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
+    return servers
+
+
+def _servers(replicas: Sequence[Replica], scheme: str, addresses: Mapping[str, str]) -> dict[str, Server]:
     """Replicas without an address are left out."""
-    largest = max((replica.weight for replica in target.replicas), default=1)
-    options = _SERVER_OPTIONS[target.route.scheme]
+    largest = max((replica.weight for replica in replicas), default=1)
+    options = _SERVER_OPTIONS[scheme]
     servers = {}
-    for replica in target.replicas:
+    for replica in replicas:
         task_id = replica.backend.task_id
         if task_id in addresses:
             weight = replica.weight if largest <= _MAX_WEIGHT else -(-replica.weight * _MAX_WEIGHT // largest)

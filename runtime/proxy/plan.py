@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 
 from msgspec import Struct
 
@@ -15,6 +15,7 @@ from consensus.model.service import Service, Strategy
 from consensus.store.state import State
 from runtime.network.routes import Backend, backend_of
 from runtime.network.weights import weights_of
+from runtime.proxy.auth_servers import Verifier, find_verifier
 from runtime.supervision.containment import Units
 
 API = ""
@@ -39,6 +40,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True):
         strategy: how requests are distributed; see `Strategy`.
         tenant: of the namespace, if it has one.
         problem: why the route is left out; "" if it is not.
+        verifier: the server of the route's `forward_auth`, if it has that.
     """
 
     app: str
@@ -48,6 +50,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True):
     replicas: tuple[Replica, ...]
     tenant: str | None = None
     problem: str = ""
+    verifier: Verifier | None = None
 
     @property
     def name(self) -> str:
@@ -92,6 +95,7 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
             backend = None if port is None else backend_of(task, port)
             if backend is not None:
                 replicas.append(Replica(backend, weight))
+        auth = route.forward_auth
         targets.append(
             RouteTarget(
                 app=app.name,
@@ -99,6 +103,7 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
                 route=route,
                 strategy=_strategy(service),
                 replicas=tuple(replicas),
+                verifier=None if auth is None else find_verifier(state, route, auth.server, tasks),
             )
         )
     return tuple(targets)
@@ -145,6 +150,12 @@ def _balances_alike(before: State, after: State, name: str) -> bool:
     return same_service and before.find_deployment(old) is after.find_deployment(new)
 
 
+def _asks_any(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
+    """Whether a verifier of `targets` may have changed with the replicas of `apps`."""
+    verifiers = (target.verifier for target in targets if target.verifier is not None)
+    return bool(apps) and any(each.problem or not each.apps.isdisjoint(apps) for each in verifiers)
+
+
 def _holding_tasks(state: State) -> set[str]:
     """The nodes whose replicas can answer."""
     return {node.id for node in state.nodes.values() if node.holds_tasks}
@@ -156,6 +167,8 @@ class TargetTable:
     def __init__(self) -> None:
         self._state = State()
         self._by_app: dict[str, tuple[RouteTarget, ...]] = {}
+        self._verified: set[str] = set()
+        """The apps with a target that has a verifier."""
         self._apps = Units("app")
 
     @property
@@ -170,7 +183,10 @@ class TargetTable:
             apps |= self._by_app.keys()
         if before.services is not state.services or before.deployments is not state.deployments:
             apps |= {name for name in self._by_app if not _balances_alike(before, state, name)}
-        return apps
+        tables = ("apps", "services", "network_policies", "tenants")
+        if any(getattr(before, table) is not getattr(state, table) for table in tables):
+            return apps | self._verified
+        return apps | {name for name in self._verified if _asks_any(self._by_app[name], apps)}
 
     def update(self, state: State, apps: Iterable[str]) -> bool:
         """Make the targets of `apps` anew, and return whether one differs."""
@@ -186,6 +202,9 @@ class TargetTable:
             if targets == self._by_app.get(name, ()):
                 continue
             changed = True
+            self._verified.discard(name)
+            if any(target.verifier is not None for target in targets):
+                self._verified.add(name)
             if targets:
                 self._by_app[name] = targets
             else:

@@ -18,6 +18,7 @@ from msgspec import NODEFAULT, Struct, inspect, structs
 from api.auth.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.forward_auth import ForwardAuth
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
 from consensus.model.route_login import RouteLogin
@@ -42,6 +43,7 @@ _TITLES = {
     ABTesting: "A/B testing",
     HttpRoute: "Route",
     RouteLogin: "Login of a route",
+    ForwardAuth: "Login server of a route",
 }
 _DURATION = frozenset({inspect.StrType, inspect.IntType, inspect.FloatType})
 

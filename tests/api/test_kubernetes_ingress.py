@@ -190,7 +190,7 @@ def test_a_rewrite_strips_the_path_or_is_refused(path: str, target: str, route: 
         (RULE.replace("name: web", "name: db"), {}, "rules[0].paths[0]: service 'db' is neither in these manifests"),
         (RULE.replace("name: web", "name: other"), {}, "expected a service of one app, and 'other' selects none"),
         (RULE.replace("number: 80", "number: 81"), {}, "service 'web' has no port 81"),
-        (RULE, {"auth_url": "https://sso.example"}, f"annotations.{NGINX}auth-url: not supported, and may protect"),
+        (RULE, {"auth_tls_secret": "ca"}, f"annotations.{NGINX}auth-tls-secret: not supported, and may protect"),
         (RULE, {"server_snippet": "deny all;"}, f"{NGINX}server-snippet: not supported, and may protect the app"),
         (RULE, {"backend_protocol": "FCGI"}, "not supported: 'FCGI'"),
         (

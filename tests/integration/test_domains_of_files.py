@@ -106,3 +106,34 @@ def answered(client: httpx2.Client, address: str, url: str, password: str = "") 
         return ""
     seen = [line.removeprefix("path: ") for line in answer.text.splitlines() if line.startswith("path: ")]
     return " ".join([str(answer.status_code), *seen])
+
+
+FORWARD_AUTH = """
+services:
+  sso: {image: hivemind/whoami, expose: [9091]}
+  wiki:
+    image: hivemind/whoami
+    labels:
+      traefik.http.routers.wiki.rule: Host(`wiki.example.com`)
+      traefik.http.routers.wiki.entrypoints: web
+      traefik.http.routers.wiki.middlewares: sso@docker
+      traefik.http.middlewares.sso.forwardauth.address: http://sso:9091/verify
+"""
+
+
+@pytest.mark.soak
+def test_a_stacks_login_server_decides_on_every_node(three: Cluster, tmp_path: Path) -> None:
+    def wait_answers(expected: str) -> None:
+        with httpx2.Client(trust_env=False, timeout=10) as client:
+            for node in three.nodes:
+                answer = partial(answered, client, node.address, "http://wiki.example.com/a")
+                wait_until(lambda answer=answer: answer() == expected, 60, expected, poll_s=0.1)
+
+    (tmp_path / "compose.yaml").write_text(FORWARD_AUTH)
+    deployed = three.cli(1, "stack", "deploy", "-f", str(tmp_path / "compose.yaml"), "wiki", timeout_s=60)
+    assert deployed.returncode == 0, deployed.stderr
+    wait_answers("200 /a")
+    removed = three.cli(2, "rm", "wiki/sso", timeout_s=60)
+    assert removed.returncode == 0, removed.stderr
+    wait_answers("503")
+    wait_until(lambda: "reach no service sso" in three.cli(3, "domain", "info", "wiki.example.com").stdout, 60)

@@ -96,6 +96,8 @@ class Samples:
             "Hook": ({"command": ["true"], "image": IMAGE},),
             "Hooks": ({"pre": {"command": ["true"], "image": IMAGE}},),
             "Redirect": ({"to": "https://other.test/x"},),
+            "ForwardAuth": ({"url": "http://sso:9091/verify"},),
+            "RouteLogin": ({"forward": {"url": "http://sso:9091/verify"}},),
             "ABTesting": ({"variants": [{"image": IMAGE, "percentage": 50, "name": name} for name in "ab"]},),
             "ServiceCheck": ({"protocol": "http", "path": "/", "port": 80, "interval": "1s"},),
             "Peer": (*_PEERS, {"selector": {"labels": {"app": "x"}}}),

@@ -19,6 +19,7 @@ from consensus.model.backup import BackupSpec, DirectoryTarget, Dump, DumpApprov
 from consensus.model.commit_status import CommitStatus
 from consensus.model.container_settings import LogRotation, Ulimit
 from consensus.model.dependency import Dependency
+from consensus.model.forward_auth import ForwardAuth
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute, Redirect
@@ -136,7 +137,8 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky"
         " login",
     ),
-    RouteLogin: {"groups": CONFINED},
+    RouteLogin: _all(CONFINED, "groups forward"),
+    ForwardAuth: _all(CONFINED, "url style method request_headers response_headers cookies signin keep_location"),
     Redirect: _all(CONFINED, "to status keep_path"),
     HealthCheck: {
         **_all(CONFINED, "command http tcp grpc"),

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.formats.compose.redirect_regex import translate_redirect
+from api.formats.compose.traefik_forward_auth import translate_forward_auth
 from api.formats.compose.traefik_labels import Declared, Middlewares, Options, check_labels, is_enabled, read_named
 from api.formats.compose.traefik_overlaps import ALWAYS, Claim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
@@ -26,6 +27,7 @@ from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
 from consensus.model.http_route import AUTO, NO_TIMEOUT, OFF, HttpRoute, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
+from consensus.model.route_login import RouteLogin
 
 _DEFAULT_PORT = 80
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
@@ -36,7 +38,7 @@ _KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
 """Replacements of redirects that only add a slash or HTTPS, and so hide nothing."""
 ONLY_REDIRECTS = "no route: its requests are only redirected to HTTPS"
 _SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
-_OF_REDIRECTS = ("tls", "basic_auth", "allow_from")
+_OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login")
 """The settings that a route with a redirect may have."""
 _HARMLESS = frozenset((
     "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
@@ -166,6 +168,8 @@ def _add_routes(
         else:
             fields = _apply_strip(settings, path)
         _add(result, HttpRoute(domain=domain, path=path, exact=is_exact, **fields), where)
+    if "login" in settings and (caveat := settings["login"].forward.server.caveat):
+        result.notes.append(Note(where, caveat))
     if is_served and port is None:
         assumed = f"port {_DEFAULT_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
         result.notes.append(Note(where, assumed))
@@ -347,6 +351,13 @@ def _expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Itera
 def _add_middleware(settings: dict[str, Any], name: str, options: Options, where: str, result: Labelled) -> None:
     if not options:
         raise NotCarried(f"middleware {name!r} is not in this file exactly once, and may protect the service")
+    if any(option.startswith("forwardauth.") for option in options):
+        login = RouteLogin(forward=translate_forward_auth(name, options))
+        if settings.setdefault("login", login) != login:
+            raise NotCarried(f"middleware {name!r} asks for a second login")
+        if settings["strip"]:
+            raise NotCarried(f"middleware {name!r} would get the whole path: name it before `stripPrefix`")
+        return
     for option, value in options.items():
         kind = option.partition(".")[0]
         match option:

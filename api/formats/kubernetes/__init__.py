@@ -5,6 +5,7 @@ pod.py           the containers and volumes of a pod
 policies.py      NetworkPolicies
 ingress.py       Ingresses
 annotations.py   which annotations of their controllers may be left out
+external_auth.py the annotations by which ingress-nginx asks a login server
 earlier.py       apps of earlier manifests, which keep what Services and others gave them
 contents.py      the keys of ConfigMaps and Secrets
 objects.py       the fields of Kubernetes objects that are honoured

@@ -14,6 +14,7 @@ from typing import Any
 
 from api.formats.apply.notes import Note
 from api.formats.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
+from api.formats.kubernetes.external_auth import take_external_auth
 from api.formats.kubernetes.objects import IngressPath, IngressSettings
 from consensus.model.http_route import AUTO, NO_TIMEOUT, OFF, WILDCARD, Redirect, ascii_domain
 from consensus.model.namespace import name_from
@@ -174,8 +175,8 @@ def _forces_https(annotation: str, value: str) -> bool:
 
 def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
     """Return the fields of all routes that follow from annotations."""
-    settings: dict[str, Any] = {}
-    for annotation, value in given.items():
+    settings, others = take_external_auth(place, given, notes)
+    for annotation, value in others.items():
         where = f"{place}.annotations.{annotation}"
         fields = _translate_guard(annotation, value, given)
         if fields is not None:
@@ -248,4 +249,4 @@ def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _count_guards(fields: Mapping[str, Any]) -> int:
-    return ("basic_auth" in fields) + ("allow_from" in fields)
+    return ("basic_auth" in fields) + ("allow_from" in fields) + ("login" in fields)

@@ -78,14 +78,15 @@ class Clients:
         if task is None:
             of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
             return None if in_overlay(state, address) and address not in of_nodes else EVERYBODY
-        return self._describe(state, task)
+        return self.describe(state, task)
 
     def list_starting(self, state: State, address: str) -> list[Client]:
         """The different clients that may have got this address without the cluster knowing it yet."""
-        starting = (self._describe(state, task) for task in list_nearby_tasks(state, address) if task.awaits_address)
+        starting = (self.describe(state, task) for task in list_nearby_tasks(state, address) if task.awaits_address)
         return list({client.key: client for client in starting}.values())
 
-    def _describe(self, state: State, task: Task) -> Client:
+    def describe(self, state: State, task: Task) -> Client:
+        """Return the client that the containers of `task` are."""
         spec = state.resolve_spec(task)
         near = {namespace for network in spec.networks for namespace in self._namespaces.get(network, ())}
         neighbours = tuple(sorted(near - {spec.namespace}))

@@ -102,6 +102,15 @@ def targets(
     return _look_up(state, dead, name, client, replicas=replicas)
 
 
+def find_service(state: State, name: str, client: Client) -> str | None:
+    """Return the key of the service that `name` means to `client`, as in `targets`; None if there is none."""
+    for suffix in _KUBERNETES:
+        name = name.removesuffix(suffix)
+    rounds = (replace(client, skips_other_tenants=True), client)
+    keys = (_key(state, "services", each, asking) for asking in rounds for each in (name, name.removesuffix(SUFFIX)))
+    return next(filter(None, keys), None)
+
+
 def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replicas: bool) -> tuple[Target, ...] | None:
     bare = name.removesuffix(SUFFIX)
     for candidate in (name, bare) if bare != name else (name, name + SUFFIX):

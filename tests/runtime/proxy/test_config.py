@@ -16,6 +16,7 @@ from runtime.network.policy_check import Clients
 from runtime.network.routes import Backend
 from runtime.proxy.config import Access, Config, Listening, Surroundings, compile_config
 from runtime.proxy.encoding import literal, quoted
+from runtime.proxy.forward_auth import name_backend
 from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import User, users_of
 from runtime.proxy.login import NO_LOGINS, Logins
@@ -48,6 +49,8 @@ def compiled(
     clients: dict[str, Clients] | None = None,
     logins: Logins = NO_LOGINS,
 ) -> Config:
+    backends = {each.name: [replica.backend for replica in each.replicas] for each in targets}
+    backends |= {name_backend(each): each.verifier.backends for each in targets if each.verifier}
     return compile_config(
         targets,
         listening=Listening(
@@ -60,10 +63,7 @@ def compiled(
         surroundings=Surroundings(folder=folder, api="http://127.0.0.1:4483", max_connections=100),
         served=served or {},
         access=access or {},
-        addresses={
-            each.name: {r.backend.task_id: f"{r.backend.address}:{r.backend.port}" for r in each.replicas}
-            for each in targets
-        },
+        addresses={name: {b.task_id: f"{b.address}:{b.port}" for b in each} for name, each in backends.items()},
         clients=clients or {},
         logins=logins,
     )

@@ -78,6 +78,7 @@ function Domain({ name }) {
           (/** @type {any} */ route) => html`<li key=${`${route.url} ${route.app}`}>
             <span class="grow"><${Outside} url=${route.url} /></span>
             ${route.settings.login?.groups?.length > 0 && html`<span class="faint">login for ${route.settings.login.groups.join(", ")}</span>`}
+            ${route.settings.login?.forward && html`<span class="faint">login by ${route.settings.login.forward.url}</span>`}
             <a href=${to("apps", route.app, "", route.namespace)}>${route.app}</a>
             <span class="faint">${route.serving_replicas === null ? `redirects to ${route.settings.redirect.to || route.settings.redirect}` : `${plural(route.serving_replicas, "replica")} serving`}</span>
           </li>`,

@@ -667,8 +667,37 @@ type Redirect struct {
 type RouteLogin struct {
 	// Groups: the groups of the cluster whose members have access. They log in at the domain in domains.api.
 	Groups []string `json:"groups,omitempty"`
+	// Forward: another server that decides instead of the cluster's login.
+	Forward *ForwardAuth `json:"forward,omitempty"`
 	// URL: the address that the browser asked for, with a code that only this browser can use, within a minute.
 	URL string `json:"url,omitempty"`
+
+	rest string // of a newer server
+}
+
+// ForwardAuth is a server of the cluster that gets the headers of each request first. Only a status of 2xx lets the
+// request pass.
+type ForwardAuth struct {
+	// URL: at a service, such as http://authelia:9091/api/authz/forward-auth, or at a domain of the cluster; $host is
+	// the domain of the request. The app's containers must be allowed to connect to the server.
+	URL string `json:"url"`
+	// Style: with traefik, the server gets X-Forwarded-Uri, and clients get its refusals as they are. With nginx, it
+	// gets X-Original-URL, and clients get only 401, 403 or else 500.
+	Style string `json:"style,omitempty"`
+	// Method: of the request to the server; original for the client's.
+	Method string `json:"method,omitempty"`
+	// RequestHeaders: the client's headers that the server gets; by default all.
+	RequestHeaders []string `json:"request_headers,omitempty"`
+	// ResponseHeaders: the server's headers that replicas get, such as Remote-User. Clients cannot send them. A final *
+	// stands for any ending.
+	ResponseHeaders []string `json:"response_headers,omitempty"`
+	// Cookies: the server's cookies that clients get with the replica's response; * for all.
+	Cookies []string `json:"cookies,omitempty"`
+	// Signin: where clients are redirected after a 401. It may have $scheme, $host, $http_host, $request_method,
+	// $request_uri and $escaped_request_uri.
+	Signin string `json:"signin,omitempty"`
+	// KeepLocation: leave a redirect to a path as it is, instead of leading it to the host of URL.
+	KeepLocation bool `json:"keep_location,omitempty"`
 
 	rest string // of a newer server
 }

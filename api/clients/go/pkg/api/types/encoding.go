@@ -338,6 +338,18 @@ func (r RouteLogin) MarshalJSON() ([]byte, error) {
 	return marshal(plain(r), r.rest)
 }
 
+// UnmarshalJSON keeps the fields that ForwardAuth lacks.
+func (f *ForwardAuth) UnmarshalJSON(data []byte) error {
+	type plain ForwardAuth
+	return unmarshal(data, (*plain)(f), &f.rest)
+}
+
+// MarshalJSON adds the fields that ForwardAuth lacks.
+func (f ForwardAuth) MarshalJSON() ([]byte, error) {
+	type plain ForwardAuth
+	return marshal(plain(f), f.rest)
+}
+
 // UnmarshalJSON keeps the fields that VirtualService lacks.
 func (v *VirtualService) UnmarshalJSON(data []byte) error {
 	type plain VirtualService

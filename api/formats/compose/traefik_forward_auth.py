@@ -1,0 +1,56 @@
+"""Reads Traefik's middleware `forwardAuth`. Pure.
+
+Source: Traefik 3, "ForwardAuth" of the HTTP middlewares.
+"""
+
+from __future__ import annotations
+
+import re
+
+from api.formats.compose.traefik_labels import Options
+from api.formats.compose.traefik_rules import NotCarried
+from api.formats.compose.traefik_static import TRUE
+from consensus.model.forward_auth import ForwardAuth
+
+_PREFIX = re.compile(r"(?:\(\?i\))?\^([A-Za-z0-9_-]+)(?:\.\*\$?)?")
+_READ = frozenset((
+    "address", "authrequestheaders", "authresponseheaders", "authresponseheadersregex", "addauthcookiestoresponse",
+    "authsigninurl", "preservelocationheader", "preserverequestmethod",
+))  # fmt: skip
+_WITHOUT_EFFECT = frozenset((
+    "trustforwardheader", "headerfield", "maxbodysize", "maxresponsebodysize", "tls.insecureskipverify", "tls.ca",
+))  # fmt: skip
+"""The server always gets the proxy's own X-Forwarded headers, and is found by the cluster's state, not by DNS."""
+
+
+def translate_forward_auth(name: str, middleware: Options) -> ForwardAuth:
+    """Return the settings in the options of the middleware `name`. Raises NotCarried."""
+    options = {option.removeprefix("forwardauth."): value.strip() for option, value in middleware.items()}
+
+    def read_flag(option: str) -> bool:
+        return bool(options.get(option)) and options[option].lower() in TRUE
+
+    def read_list(option: str) -> tuple[str, ...]:
+        return tuple(filter(None, map(str.strip, options.get(option, "").split(","))))
+
+    for option in options:
+        if option not in _READ | _WITHOUT_EFFECT and (option != "forwardbody" or read_flag(option)):
+            raise NotCarried(f"`forwardauth.{option}` of middleware {name!r} is not supported")
+    response_headers = read_list("authresponseheaders")
+    if pattern := options.get("authresponseheadersregex"):
+        prefix = _PREFIX.fullmatch(pattern)
+        if prefix is None:
+            raise NotCarried(f"middleware {name!r}: expected an `authResponseHeadersRegex` such as ^X-Auth-")
+        response_headers += (f"{prefix[1]}*",)
+    auth = ForwardAuth(
+        url=options.get("address", ""),
+        method="original" if read_flag("preserverequestmethod") else "GET",
+        request_headers=read_list("authrequestheaders"),
+        response_headers=response_headers,
+        cookies=read_list("addauthcookiestoresponse"),
+        signin=options.get("authsigninurl") or None,
+        keep_location=read_flag("preservelocationheader"),
+    )
+    for field, problem in auth.problems():
+        raise NotCarried(f"middleware {name!r}: {field}: {problem}")
+    return auth

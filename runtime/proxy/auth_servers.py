@@ -1,0 +1,131 @@
+"""Finds the replicas that a route's forward authentication asks. Pure.
+
+HAProxy connects from the node, which networks, tenants and network policies do not restrict. So it gets only replicas
+to which the app's own containers may connect, and never an address that a user has written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from consensus.model.forward_auth import OWN_HOST, AuthServer
+from consensus.model.http_route import HttpRoute
+from consensus.model.task import Task
+from consensus.queries.endpoints import is_endpoint
+from consensus.store.state import State
+from runtime.network.dns.clients import Clients
+from runtime.network.dns.names import find_service
+from runtime.network.policy_check import may_connect
+from runtime.network.routes import Backend, backend_of
+
+
+class Verifier(Struct, frozen=True, kw_only=True):
+    """The server that decides about the requests of a route.
+
+    Attributes:
+        apps: the keys of those whose replicas it has.
+        scheme: as in `HttpRoute`.
+        target: the path and query that the replicas get, where a route changes those of the URL.
+        problem: why it has no `backends`; "" if it only waits for healthy replicas.
+    """
+
+    backends: tuple[Backend, ...] = ()
+    apps: frozenset[str] = frozenset()
+    scheme: str = "http"
+    target: str = ""
+    problem: str = ""
+
+
+class _Unreachable(Exception):
+    """The server does not exist for the app. The text tells nothing about objects that the app cannot reach."""
+
+
+def find_verifier(state: State, route: HttpRoute, server: AuthServer, sources: Sequence[Task]) -> Verifier:
+    """Return the server of `route`, as far as all of `sources`, the replicas behind the route, may connect to it."""
+    sources = [task for task in sources if task.status.ip_address is not None]
+    if not sources:
+        return Verifier()
+    try:
+        if server.is_service:
+            return _find_at_service(state, server, sources)
+        return _find_at_domain(state, server, route.domain, sources)
+    except _Unreachable as error:
+        return Verifier(problem=f"login.forward.url: {error}")
+
+
+def _find_at_service(state: State, server: AuthServer, sources: Sequence[Task]) -> Verifier:
+    key = find_service(state, server.host, Clients(state).describe(state, sources[0]))
+    if key is None or not state.apps_by_service.get(key):
+        raise _Unreachable(f"the app's containers reach no service {server.host} with replicas in this cluster")
+    tasks = [task for task in state.list_service_tasks(key) if is_endpoint(state, task, key)]
+    ports = [(task, _choose_port(state, key, task, server.service_port)) for task in tasks]
+    if tasks and all(port is None for _, port in ports):
+        raise _Unreachable(f"{server.host} has no port {server.service_port}")
+    return Verifier(
+        backends=_list_permitted(state, server, sources, ports),
+        apps=frozenset(state.apps_by_service[key]),
+        scheme=server.scheme,
+    )
+
+
+def _choose_port(state: State, service: str, task: Task, number: int) -> int | None:
+    """Return the container port to which the port `number` of a service leads."""
+    spec = state.resolve_spec(task)
+    for given in state.services[service].ports:
+        if given.protocol == "tcp" and given.port == number:
+            if isinstance(given.target, str):
+                return spec.tcp_port_names.get(given.target)
+            number = given.target
+            break
+    else:
+        for port in state.apps[task.app].ports_in(service, spec):
+            if port.protocol == "tcp" and port.number_in_service == number:
+                return port.container_port
+    if any(port.protocol == "tcp" and port.container_port == number for port in spec.ports):
+        return number
+    # At the address of a node, the other ports belong to other programs.
+    address, node = task.status.ip_address or "", state.nodes.get(task.node_id or "")
+    is_shared = spec.isolation is None or address.startswith("127.") or node is None or address == node.facts.address
+    return None if is_shared else number
+
+
+def _find_at_domain(state: State, server: AuthServer, own_domain: str, sources: Sequence[Task]) -> Verifier:
+    """Find the app of a route. Many apps answer 200 to any path, and would let everybody in while the server's route is
+    missing. So wildcards and the root of the guarded domain do not stand in for it."""
+    domain = own_domain if server.host == OWN_HOST else server.host
+    path, mark, query = server.target.partition("?")
+    own_tenant = state.tenant_by_namespace.get(state.resolve_spec(sources[0]).namespace)
+    having = [
+        ((route.exact, len(route.path)), key, route)
+        for key in state.apps_by_domain.get(domain, ())
+        if state.tenant_by_namespace.get(state.apps[key].spec.namespace) in (None, own_tenant)
+        for route in state.apps[key].spec.routes
+        if route.domain == domain and route.has(path) and (domain, route.path) != (own_domain, "/")
+    ]
+    _, key, route = max(having, key=lambda each: each[:2], default=(None, "", None))
+    if route is None or route.is_guarded or route.redirect is not None:
+        raise _Unreachable(f"no app of this cluster has a route to {domain}{path} without a guard")
+    if route.strip_path:
+        path = "/" + path.removeprefix(route.path).lstrip("/")
+    port = state.apps[key].spec.port_of(route)
+    ports = [(task, port) for task in state.list_app_tasks(key) if state.takes_traffic(task)]
+    return Verifier(
+        backends=_list_permitted(state, server, sources, ports),
+        apps=frozenset((key,)),
+        scheme=route.scheme,
+        target=path + mark + query,
+    )
+
+
+def _list_permitted(
+    state: State, server: AuthServer, sources: Sequence[Task], ports: Sequence[tuple[Task, int | None]]
+) -> tuple[Backend, ...]:
+    found = [(task, backend) for task, port in ports if port is not None and (backend := backend_of(task, port))]
+    # Replicas of one revision have the same networks and labels.
+    kinds = {task.revision: task for task in sources}.values()
+    permitted = [backend for task, backend in found if all(may_connect(state, each, task, backend) for each in kinds)]
+    if found and not permitted:
+        raise _Unreachable(f"networks or network policies keep the app's containers from {server.host}")
+    return tuple(permitted)
