@@ -57,11 +57,13 @@ def others(folder: Path) -> Iterator[dict[str, str]]:
         DockerRegistry(folder / "registry") as private,
         GitServer(folder) as git,
         GitServer(folder, login=f"x-access-token:{TOKEN}") as private_git,
+        GitServer(folder) as blog,
     ):
         private.set_password("ann", TOKEN)
         private.set_password("bob", TOKEN)
         for server in (git, private_git):
             server.push("Add the shop", {"Dockerfile": f"FROM {images['nginx']}\n"})
+        blog.push("Add the blog", {"deploy/compose.yaml": f"services: {{web: {{image: {images['nginx']}}}}}"})
         yield {
             **images,
             **servers,
@@ -74,6 +76,8 @@ def others(folder: Path) -> Iterator[dict[str, str]]:
             "ghcr.io": private.host,
             "ghcr.io/team/web:2": f"{registry.host}/nginx",
             "https://github.com/user/repo": git.url,
+            "https://github.com/user/blog": blog.url,
+            "blog-origin": str(folder / blog.url.rpartition("/")[2]),
             "https://github.com/user/private": private_git.url,
             "docker compose config --format json": f"echo '{COMPOSE.replace('nginx', f'{registry.host}/nginx')}'",
         }
@@ -94,6 +98,12 @@ GIVEN = {
     """,
     "compose": "mkdir -p shop; cp compose.yaml shop",
     "disk-space": "hivemind run -n wiki --name db -v data:/data nginx",
+    "git-stacks": """
+        hivemind stack deploy blog --repository https://github.com/user/blog --path deploy
+        git clone -q blog-origin blog
+        git -C blog -c user.name=Ann -c user.email=ann@example.com commit -q --allow-empty -m Again
+        git -C blog push -q
+    """,
     "images": f"echo {TOKEN} > token.txt; echo FROM nginx > Dockerfile",
     "migrating": """
         echo '{services: {web: {image: nginx}}}' > compose.yaml
@@ -101,6 +111,8 @@ GIVEN = {
     "pipelines": f"echo {TOKEN} > token.txt",
 }
 """What the readers of a page have done before."""
+SLOW = ("git-stacks",)
+"""The pages that wait for many runs of a pipeline."""
 
 
 @pytest.fixture(scope="module")
@@ -127,6 +139,10 @@ def nothing_left(reader: Reader) -> Iterator[None]:
     reader.clean_up()
 
 
-@pytest.mark.parametrize("page", pages(DOCKER), ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=[pytest.mark.soak] if page.stem in SLOW else []) for page in pages(DOCKER)],
+    ids=lambda page: page.stem,
+)
 def test_a_page(page: Path, reader: Reader) -> None:
     reader.follow(page, GIVEN.get(page.stem, ""))

@@ -31,6 +31,9 @@ def _list_chains(name: str) -> Iterator[list[Request]]:
     yield [("POST", "/deploy", app), ("POST", "/deploy?update=true", app), ("DELETE", f"/apps/{name}", None)]
     stack = {"compose": {"services": {"web": {"image": "busybox:local", "pull_policy": "never", "scale": 0}}}}
     yield [("PUT", f"/stacks/{name}", stack), ("GET", f"/stacks/{name}", None), ("DELETE", f"/stacks/{name}", None)]
+    source = {"name": f"{name}/{name}", "repository_url": "https://git.test/shop", "stack_config": {}}
+    for end in (f"/stacks/{name}/source", f"/stacks/{name}"):
+        yield [("POST", "/cicd/pipelines", source), ("GET", f"/stacks/{name}", None), ("DELETE", end, None)]
     yield [
         ("POST", "/volumes/create", {"name": name, "namespace": name}),
         ("POST", "/backup-schedules", {"name": name, "volume": name, "schedule": "@yearly", "target": _TARGET}),

@@ -34,7 +34,7 @@ observability.py     exports to other systems, and receivers of alerts
 history.py           the usage of CPU, memory and network in the last hours
 secrets.py           secrets
 services.py          services
-stacks.py            stacks
+stacks.py            stacks; git_stacks.py: their repositories
 tenants.py           tenants
 volumes.py           volumes
 """

@@ -45,6 +45,7 @@ DOCKER = (
     "compose",
     "containers",
     "disk-space",
+    "git-stacks",
     "images",
     "migrating",
     "pipelines",

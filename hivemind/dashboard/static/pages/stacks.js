@@ -17,9 +17,10 @@ import { ComposeForm } from "./deploy/compose-form.js";
 import { Contents } from "./stacks/contents.js";
 import { FileNote } from "./stacks/last-deploy.js";
 import { Previews } from "./stacks/previews.js";
+import { Deploys, SourceAction, Sync, shortHash } from "./stacks/source.js";
 
 /** Services that were rolled back run, but the stack is not what was asked for. @param {{stack: any}} props */
-const StackStatus = ({ stack }) => html`<span class="states"><${Status} of=${stack.status} />${stack.failed_updates.length > 0 && html`<${Status} of="deploy failed" tone="bad" />`}</span>`;
+const StackStatus = ({ stack }) => html`<span class="states"><${Status} of=${stack.status} />${stack.failed_updates.length > 0 && html`<${Status} of="deploy failed" tone="bad" />`}${stack.source && html`<${Sync} source=${stack.source} />`}</span>`;
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
@@ -33,14 +34,17 @@ const COLUMNS = [
   since("Updated", "updated_at"),
 ];
 
+/** Only lists with a stack from a repository have it. @type {import("../parts/table.js").Column} */
+const COMMIT = { title: "Commit", value: (stack) => shortHash(stack.source?.commit_hash) };
+
 /** @param {{path: string[]}} props */
 export const Stacks = ({ path }) => (path.length ? html`<${Stack} key=${path[0]} name=${path[0]} tab=${path[1] ?? ""} />` : html`<${List} />`);
 
 function List() {
   const { rows, error } = useRows("/stacks");
   const deploy = may("POST /deploy") && html`<a class="button primary" href="deploy/compose"><${Icon} name="deploy" />Deploy a compose file</a>`;
-  return html`<${Page} title="Stacks" actions=${deploy} command=${["stack", "ls"]}>
-    <${Table} label="stacks" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ stack) => stack.name} href=${(/** @type {any} */ stack) => to("stacks", stack.name)}
+  return html`<${Page} title="Stacks" actions=${html`<${SourceAction} label="Deploy from git" />${deploy}`} command=${["stack", "ls"]}>
+    <${Table} label="stacks" rows=${rows} error=${error} columns=${rows?.some((stack) => stack.source) ? [...COLUMNS, COMMIT] : COLUMNS} id=${(/** @type {any} */ stack) => stack.name} href=${(/** @type {any} */ stack) => to("stacks", stack.name)}
       empty=${html`<${Empty} title="No stacks yet."><p>A stack runs the services of a compose file together, in a namespace of its own.</p>${deploy}<//>`} />
   <//>`;
 }
@@ -53,7 +57,7 @@ function Stack({ name, tab }) {
   if (!stack) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const tabs = [
     { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
-    { path: "file", name: "Compose file", needs: "POST /deploy" },
+    stack.source ? { path: "file", name: "Deploys", needs: "GET /cicd/pipelines/{id}" } : { path: "file", name: "Compose file", needs: "POST /deploy" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
     ...(stack.source ? [{ path: "previews", name: "Previews", needs: "GET /apps/{app_name}" }] : []),
   ]
@@ -65,13 +69,14 @@ function Stack({ name, tab }) {
     ${(statuses.includes("scaled_down") || statuses.includes("failed")) &&
     html`<${Action} needs="POST /apps/{app_name}/start" namespace=${name} label="Start" kind=${isStopped ? "primary" : ""} done=${`Starting ${name}`} run=${() => post(`/stacks/${part(name)}/start`)} />`}
     ${!isStopped &&
+    statuses.length > 0 &&
     html`<${Action} needs="POST /apps/{app_name}/stop" namespace=${name} label="Stop" title=${`Stop ${name}?`} command=${["stack", "stop", name]} done=${`Stopping ${name}`}
         about="All its services stop until you start or deploy it again. Settings and volumes are kept." run=${() => post(`/stacks/${part(name)}/stop`)} />
       <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}
         about="The containers of all its services are replaced, and stopped services start." run=${() => post(`/stacks/${part(name)}/restart`)} />`}
-    ${tab !== "file" && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
+    ${tab !== "file" && !stack.source && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${name} what="stack" name=${name}
-      about="All its services are stopped and removed." command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
+      about=${`All its services are stopped and removed.${stack.source ? " It stops following its repository." : ""}`} command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
       path=${`/stacks/${part(name)}`} parameters=${{ volumes: volumes || undefined }} back="stacks">
       <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
     <//>
@@ -81,7 +86,9 @@ function Stack({ name, tab }) {
     ${tab === "logs"
       ? html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`
       : tab === "file"
-        ? html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`
+        ? stack.source
+          ? html`<${Deploys} stack=${stack} />`
+          : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`
         : tab === "previews"
           ? html`<${Previews} name=${name} />`
           : html`<${Contents} stack=${stack} />`}

@@ -43,8 +43,8 @@ export function NewPipeline() {
 /** What a request that changes the pipeline takes. @param {any} pipeline */
 export function specOf(pipeline) {
   const { id, created_at, updated_at, last_run_status, last_run_message, last_run_at, host_key_fingerprints, ...spec } = pipeline;
-  // An empty deployment_config means something: the pipeline deploys.
-  const says = (/** @type {[string, any]} */ [name, value]) => name === "deployment_config" ? value !== null : !["null", '""', "{}", "[]"].includes(JSON.stringify(value));
+  // An empty deployment_config or stack_config means something: the pipeline deploys.
+  const says = (/** @type {[string, any]} */ [name, value]) => ["deployment_config", "stack_config"].includes(name) ? value !== null : !["null", '""', "{}", "[]"].includes(JSON.stringify(value));
   return Object.fromEntries(Object.entries(spec).filter(says));
 }
 
@@ -53,5 +53,5 @@ export function EditPipeline({ pipeline }) {
   const { name, namespace } = pipeline;
   const save = (/** @type {any} */ spec, /** @type {any} */ known) => replace(`/cicd/pipelines/${part(name)}?namespace=${part(namespace)}`, spec, known, specOf);
   return html`<${SpecAction} needs="PUT /cicd/pipelines/{id}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["pipeline", "update", "--name", name, ...inNamespace(namespace)]} settings=${PIPELINE} spec=${specOf(pipeline)} save=${save} done=${`${name} updated`}
-    about="Changes apply from the next run." fields=${(/** @type {any} */ field) => html`<div class="pair">${usual(field, namespace)}</div>${field("deploys", "Build the Dockerfile and deploy the image")}`} />`;
+    about="Changes apply from the next run." fields=${(/** @type {any} */ field) => html`<div class="pair">${usual(field, namespace)}</div>${!pipeline.stack_config && field("deploys", "Build the Dockerfile and deploy the image")}`} />`;
 }

@@ -64,12 +64,12 @@ export function Pipeline({ name, tab }) {
     ${settings
       ? html`<${Panel} title="Triggers">
             <${Facts} rows=${[
-              ["Paths", pipeline.trigger_config.paths?.join(", ") || "all"],
+              ["Paths", pipeline.trigger_config.paths?.join(", ") || pipeline.stack_config?.path || "all"],
               ["Tags", pipeline.trigger_config.tags?.join(", ")],
               ["Schedule", pipeline.trigger_config.schedule],
               ["SSH host key", pipeline.host_key_fingerprints?.join(", ")],
               ["Polling", pipeline.poll_interval ? `every ${pipeline.poll_interval}` : "no"],
-              ["Deploys", pipeline.deployment_config ? (pipeline.deployment_config.app ?? name) : "nothing"],
+              ["Deploys", pipeline.stack_config ? html`<a href=${to("stacks", name)}>the stack ${name}</a>` : pipeline.deployment_config ? (pipeline.deployment_config.app ?? name) : "nothing"],
             ]} />
           <//>
           <${Panel} title="Spec"><pre tabindex="0">${JSON.stringify(specOf(pipeline), null, 2)}</pre><//>`
@@ -80,7 +80,7 @@ export function Pipeline({ name, tab }) {
 }
 
 /** @param {{path: string, name: string, where: string[], namespace: string}} props */
-function Webhook({ path, name, where, namespace }) {
+export function Webhook({ path, name, where, namespace }) {
   const [made, setMade] = useState(/** @type {any} */ (null));
   return html`<${Action} needs="POST /cicd/pipelines/{id}/webhook" namespace=${namespace} label="Webhook" title="New webhook" command=${["pipeline", "webhook", name, ...where]}
       about="The git server calls its URL after each push. This replaces the URL and secret of the previous webhook."

@@ -15,6 +15,7 @@ import { columnsOf } from "../volumes.js";
 import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { Schedules } from "../volumes/schedules.js";
 import { LastDeploy } from "./last-deploy.js";
+import { Source } from "./source.js";
 
 /** @param {{stack: any}} props */
 export function Contents({ stack }) {
@@ -27,7 +28,8 @@ export function Contents({ stack }) {
     html`<${Table} plain label=${label} rows=${rows} error=${error} columns=${columns.filter((one) => one !== NAMESPACE)} id=${(/** @type {any} */ row) => row.name}
       href=${(/** @type {any} */ row) => to(page, row.name, "", namespace)} empty=${html`<p class="nothing">No ${label}.</p>`} />`;
   return html`
-    <${LastDeploy} stack=${stack} />
+    ${stack.source && html`<${Source} stack=${stack} />`}
+    ${stack.services.length > 0 && html`<${LastDeploy} stack=${stack} />`}
     ${open.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${open} /><//>`}
     <${Panel} title="Services">${table("services", "apps", APPS, { rows: stack.services })}<//>
     ${locate("/volumes") && html`<${Panel} title="Volumes">${table("volumes", "volumes", columnsOf(volumes.rows), { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}

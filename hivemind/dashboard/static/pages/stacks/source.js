@@ -1,0 +1,140 @@
+// The git repository that a stack follows: its commit, drift, deploys and settings.
+
+import { del, part, post, put } from "../../core/api.js";
+import { html } from "../../core/html.js";
+import { useLive, useRows } from "../../core/live.js";
+import { goAfter, to } from "../../core/router.js";
+import { actions, since } from "../../parts/columns.js";
+import { Action } from "../../parts/dialog.js";
+import { Facts, Panel } from "../../parts/page.js";
+import { SecretField } from "../../parts/secret-field.js";
+import { FILE, lines, text, variables } from "../../parts/settings.js";
+import { useSpec } from "../../parts/spec.js";
+import { Ago, Problem, RunStatus, Status, prose } from "../../parts/state.js";
+import { Table } from "../../parts/table.js";
+import { specOf } from "../pipelines/form.js";
+import { Webhook } from "../pipelines/pipeline.js";
+
+/** @param {string | null} hash */
+export const shortHash = (hash) => hash?.slice(0, 10) ?? "";
+
+/** @type {import("../../parts/settings.js").Settings} */
+const SOURCE = {
+  name: { ...text("name"), flag: (name) => [String(name) || "NAME"] },
+  repository: text("repository_url", "--repository"),
+  branch: text("branch", "--branch", "main"),
+  path: text("stack_config.path", "--path"),
+  files: lines("stack_config.files", "--file"),
+  secret: text("repository_secret", "--repository-secret"),
+  poll: text("poll_interval", "--poll-interval"),
+  status: text("status_config.type", "--commit-status"),
+  variablesSecret: text("stack_config.variables_secret", "--variables-secret"),
+  variables: variables("stack_config.variables", "--variable", "Variables"),
+  secretVariables: variables("stack_config.secret_variables", "--secret-variable", "Secret variables"),
+};
+const SERVERS = [["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["gitea", "Gitea"], ["forgejo", "Forgejo"]];
+
+/**
+ * The form that lets a stack follow a repository; other props are those of `Action`.
+ * @param {{pipeline?: any} & Record<string, any>} props `pipeline`: that of a stack that follows one already
+ */
+export function SourceAction({ pipeline, ...action }) {
+  const { values, field, form, open, read, flags } = useSpec(SOURCE);
+  const namespace = String(values.name);
+  const save = () => {
+    const spec = read();
+    const name = pipeline?.name ?? spec.name;
+    if (!name) throw new Error("The stack needs a name.");
+    // A secret or an API address is left over when commit statuses are turned off.
+    const body = spec.status_config?.type ? spec : { ...spec, status_config: null };
+    return goAfter(put(`/stacks/${part(name)}/source`, body), to("stacks", name));
+  };
+  const command = flags === FILE ? undefined : ["stack", "deploy", ...(pipeline ? [pipeline.name] : []), ...flags];
+  return html`<${Action} wide needs="POST /cicd/pipelines" confirm="Deploy" ...${action} opened=${() => open(pipeline ? specOf(pipeline) : {})} run=${save} command=${command}
+    about="The compose file, manifests or chart in the folder are deployed now and after each push, with your permissions.">
+    ${form(html`<div class="pair">
+      ${!pipeline && field("name", "Name", { required: true, hint: "Also the stack's namespace.", more: { autofocus: true } })}
+      ${field("repository", "Repository", { required: true, hint: "Such as https://github.com/user/repo." })} ${field("branch", "Branch", { required: true })}
+      ${field("path", "Folder", { hint: "Leave empty for the root of the repository." })}
+      ${field("secret", "Secret", { as: SecretField, namespace, hint: "An access token or SSH key in the stack's namespace, for private repositories." })}
+      ${field("poll", "Polling interval", { hint: "Such as 5m. Leave empty to rely on a webhook." })}
+      ${field("status", "Commit statuses", { type: "choice", options: SERVERS, hint: "Shows each result beside its commit." })}
+      ${field("variablesSecret", "Variables from a secret", { as: SecretField, namespace, hint: "A secret in the form of a .env file." })}
+      ${field("variables", "Variables", { type: "area", more: { rows: 3 }, hint: "KEY=VALUE, one per line." })}
+      ${field("secretVariables", "Secret variables", { type: "area", more: { rows: 3 }, hint: "KEY=SECRET, one per line." })}
+      ${field("files", "Files", { type: "area", more: { rows: 2 }, hint: "Relative to the folder, one per line. Leave empty for the usual ones." })}
+    </div>`)}
+  <//>`;
+}
+
+/** Whether the stack is what its repository says. @param {{source: any}} props */
+export function Sync({ source }) {
+  const status = source.last_run?.status;
+  if (status === "pending" || status === "running") return html`<${Status} of="syncing" tone="busy" />`;
+  const states = [status === "failed" && ["sync failed", "bad"], source.drifted && ["drifted", "busy"], source.rolled_back && ["rolled back", "busy"]].filter(Boolean);
+  const usual = source.commit_hash ? ["in sync", "good"] : ["not deployed", "quiet"];
+  return (states.length ? states : [usual]).map(([of, tone]) => html`<${Status} key=${of} of=${of} tone=${tone} />`);
+}
+
+/** @type {import("../../parts/table.js").Column[]} */
+const DRIFT = [
+  { title: "Object", value: (one) => `${one.kind} ${one.name}` },
+  { title: "Drift", value: (one) => one.change },
+  { title: "Fields", wraps: true, value: (one) => one.fields.join(", ") },
+];
+
+/** The repository, the deployed commit and what differs from it. @param {{stack: any}} props */
+export function Source({ stack: { name, source } }) {
+  const run = source.last_run;
+  const isOpen = run && run.status !== "success";
+  const deploy = html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Deploy now" title=${`Deploy ${name}?`} command=${["pipeline", "trigger", `${name}/${name}`, "--follow"]} done=${`Deploying ${name}`}
+    about="The latest commit is deployed, which undoes changes made in the cluster and any rollback." run=${() => post(`/cicd/pipelines/${part(name)}/trigger?namespace=${part(name)}`)} />`;
+  return html`<${Panel} title="Repository" actions=${deploy}>
+    <${Facts} rows=${[
+      ["URL", html`<code>${source.repository_url}</code>`],
+      ["Branch", source.branch],
+      ["Folder", source.path],
+      ["Commit", source.commit_hash && html`<code>${shortHash(source.commit_hash)}</code> ${source.commit_message}`],
+      ["Deployed", source.deployed_at && html`<${Ago} at=${source.deployed_at} />`],
+      ["Owner", source.owner ?? "a deleted user"],
+      ["Last run", run && html`<a href=${to("pipelines", name, `runs/${run.id}`, name)}>#${run.number}</a> <${RunStatus} of=${run.status} /> <code>${shortHash(run.commit_hash)}</code>`],
+    ]} />
+    ${isOpen && run.message && html`<p class=${run.status === "failed" ? "problem" : "caution"} role="note">${prose(run.message.split("\n")[0])}</p>`}
+    ${!source.has_webhook && !source.poll_interval && html`<p class="caution" role="note">Pushes are not deployed yet. <a href=${to("stacks", name, "file")}>Add a webhook or a polling interval.</a></p>`}
+    ${source.drift.length > 0 && html`<${Table} plain label="drift" rows=${source.drift} columns=${DRIFT} id=${(/** @type {any} */ one) => `${one.kind}/${one.name}`} />`}
+  <//>`;
+}
+
+/** The deploys from the repository, and what changes the way the stack follows it. @param {{stack: any}} props */
+export function Deploys({ stack: { name, source } }) {
+  const [path, query] = [`/cicd/pipelines/${part(name)}`, `?namespace=${part(name)}`];
+  const { data: pipeline, error } = useLive(path + query);
+  const runs = useRows(`${path}/runs${query}`);
+  const rollBack = (/** @type {any} */ run) =>
+    run.status === "success" &&
+    run.commit_hash !== source.commit_hash &&
+    html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Roll back" title=${`Roll ${name} back to ${shortHash(run.commit_hash)}?`} command=${["stack", "rollback", name, shortHash(run.commit_hash)]}
+      about="This commit is deployed again, and stays until the next push. Data in volumes is not rolled back."
+      run=${() => goAfter(post(`/stacks/${part(name)}/rollback`, { commit: run.commit_hash }), to("stacks", name))} />`;
+  /** @type {import("../../parts/table.js").Column[]} */
+  const columns = [
+    { title: "Run", value: (run) => run.number, show: (run) => `#${run.number}` },
+    { title: "Status", value: (run) => run.status, show: (run) => html`<${RunStatus} of=${run.status} why=${run.message.split("\n")[0]} />` },
+    { title: "Commit", wraps: true, value: (run) => `${shortHash(run.commit_hash)} ${run.commit_message ?? ""}` },
+    { title: "Author", value: (run) => run.author },
+    { title: "Reason", value: (run) => run.reason },
+    since("Started", "start_time"),
+    actions(rollBack),
+  ];
+  const changes = html`${pipeline && html`<${SourceAction} pipeline=${pipeline} namespace=${name} label="Settings" title=${`Settings of ${name}`} />`}
+    <${Webhook} path=${path + query} name=${`${name}/${name}`} where=${[]} namespace=${name} />
+    <${Action} needs="DELETE /cicd/pipelines/{id}" namespace=${name} label="Detach" title=${`Detach ${name} from its repository?`} command=${["stack", "detach", name]} done=${`${name} detached`}
+      about="Its services keep running, and pushes no longer change them. The list of deploys and the webhook are deleted."
+      run=${() => goAfter(del(`/stacks/${part(name)}/source`), "stacks")} />`;
+  return html`<${Problem} error=${error} />
+    <p>The files of this stack are in <code>${source.repository_url}</code>. Push to <b>${source.branch}</b> to change them.</p><br />
+    <${Panel} title="Deploys" actions=${changes}>
+      <${Table} plain label="deploys" rows=${runs.rows} error=${runs.error} columns=${columns} id=${(/** @type {any} */ run) => run.id}
+        href=${(/** @type {any} */ run) => to("pipelines", name, `runs/${run.id}`, name)} empty=${html`<p class="nothing">No deploys.</p>`} />
+    <//>`;
+}

@@ -1,0 +1,78 @@
+"""A stack from a git repository in the dashboard, with a real engine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.dashboard.conftest import MARKUP
+from tests.support.browser import faults, load, logged_in
+from tests.support.cluster import Cluster
+from tests.support.git_server import GitServer
+from tests.support.images import BUSYBOX_IMAGE
+
+pytestmark = [pytest.mark.browser, pytest.mark.docker, pytest.mark.soak]
+
+COMPOSE = f"""services:
+  web:
+    image: {BUSYBOX_IMAGE}
+    command: [sh, -c, "trap 'exit 0' TERM; sleep 600 & wait"]
+    environment: [TITLE]
+"""
+RUN_MS = 120_000
+
+
+def confirm(page: Page, button: str, fields: dict[str, str] | None = None, by: str = "") -> None:
+    page.get_by_role("button", name=button, exact=True).first.click()
+    dialog = page.get_by_role("dialog")
+    for label, text in (fields or {}).items():
+        dialog.get_by_label(label, exact=True).fill(text)
+    dialog.get_by_role("button", name=by or button, exact=True).click()
+
+
+def test_a_stack_fails_follows_drifts_and_goes_back(
+    browser: Browser, docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    options = ("--allowed-targets", "127.0.0.0/8")
+    with GitServer(tmp_path) as git:
+        monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
+        git.push("Break it", {"deploy/compose.yaml": "services: ["})
+        with (
+            Cluster(
+                nodes=1, data_dir=tmp_path / "nodes", runtime="docker", docker_host=docker_host, options=options
+            ) as cluster,
+            cluster.client(1) as client,
+            logged_in(browser, cluster) as context,
+        ):
+            page = context.new_page()
+            load(page, f"{cluster.node(1).url}/stacks")
+            header, deploys = page.locator("header.page"), page.get_by_role("link", name="Deploys", exact=True)
+            fields = {"Name": "blog", "Repository": git.url, "Folder": "deploy", "Variables": "TITLE=Notes"}
+            confirm(page, "Deploy from git", fields, by="Deploy")
+            expect(header).to_contain_text("sync failed", timeout=RUN_MS)
+            expect(page.get_by_role("note").first).to_contain_text("compose.yaml")
+
+            first = git.push(MARKUP, {"deploy/compose.yaml": COMPOSE})
+            confirm(page, "Deploy now")
+            expect(header).to_contain_text("in sync", timeout=RUN_MS)
+            expect(page.locator(".facts")).to_contain_text(f"{first[:10]} {MARKUP}")
+            client.post("/api/scale", json={"name": "blog/web", "replicas": 0}).raise_for_status()
+            expect(page.get_by_role("table", name="drift")).to_contain_text("replicas")
+
+            second = git.push("Scale it", {"deploy/compose.yaml": f"{COMPOSE}    scale: 1\n"})
+            deploys.click()
+            confirm(page, "Settings", {"Polling interval": "1h"}, by="Deploy")
+            expect(page.locator(".facts")).to_contain_text(second[:10], timeout=RUN_MS)
+            deploys.click()
+            confirm(page, "Roll back")
+            expect(header).to_contain_text("rolled back", timeout=RUN_MS)
+            expect(page.locator(".facts")).to_contain_text(first[:10])
+            assert client.get("/api/apps/web?namespace=blog").json()["data"]["env"] == {"TITLE": "Notes"}
+            assert not faults(page)
+
+            deploys.click()
+            confirm(page, "Detach")
+            expect(page.get_by_role("row", name="blog")).not_to_contain_text(first[:10])
+            assert client.get("/api/stacks/blog").json()["data"]["source"] is None
