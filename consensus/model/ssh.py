@@ -20,7 +20,7 @@ _FORMS = (
     re.compile(rf"ssh://{_LOGIN}(?::(?P<port>[0-9]{{1,5}}))?/{_PATH}", re.ASCII),
     re.compile(rf"{_LOGIN}:{_PATH}", re.ASCII),
 )
-_HOST_KEY = re.compile(r"(?:^|\s)(ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp(?:256|384|521))\s+([A-Za-z0-9+/]+=*)(?:\s|$)")
+_HOST_KEY = re.compile(r"(?:^|\s)(ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp(?:256|384|521))\s+([A-Za-z0-9+/]+=*)(?!\S)")
 
 
 class SshAddress(Struct, frozen=True):
