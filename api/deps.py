@@ -293,6 +293,7 @@ class Deps(Struct, frozen=True, kw_only=True):
         token_key: returns the Ed25519 private key (32 bytes) that signs JWTs; all nodes of the cluster have the same.
         previous_token_key: returns the key before the last rotation while tokens that it signed are valid, else None.
         seal: encrypts secrets for the members of the cluster before they enter the replicated state.
+        unseal: decrypts what `seal` has encrypted. Raises CryptoError if this node lacks the key.
         rotate_member_key: replaces the key that encrypts all secrets, and returns the new one's fingerprint. Raises
             KeyRoundRefused.
         fingerprint_key: returns a secret that is always the same on all nodes, for fingerprints of requests.
@@ -348,6 +349,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     cloud: CloudGateway
     installer: Installer
     seal: Callable[[bytes], bytes]
+    unseal: Callable[[bytes], bytes]
     tracer: Tracer = NoTracer()
     contain: Callable[[str, BaseException], None] = _raise_error
     """Reports an unexpected error of work beside the requests, with the name of its object, so that the API goes on."""

@@ -6,6 +6,7 @@ oidc/             logins at OpenID Connect providers
 api_keys.py       API keys
 run_tokens.py     the tokens of runs that deploy stacks; run_identity.py: their rights
 passwords.py      password hashes; weak_passwords.py: the passwords that are refused
+totp.py           the codes of a second factor
 revocable.py      ends uploads and downloads after a revocation
 lockout.py        slows down attempts to guess passwords
 grants.py         the permissions of roles; reach.py: the namespaces in which a permission applies

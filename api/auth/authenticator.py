@@ -21,6 +21,7 @@ from api.deps import Deps
 from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
 from consensus.model.user import User, trace_lineage
 from consensus.queries.provider_users import explain_lapse
+from consensus.queries.second_factors import find_second_factor, must_enrol
 from consensus.store.state import State
 
 REMEMBER_S = 60.0
@@ -58,8 +59,24 @@ class Authenticator:
         if token is not None:
             return await self.identify_bearer(token)
         if login is not None:
-            return _identity(self._deps.replica.state, await self.check_password(*login, address))
+            return await self._identify_password(*login, address)
         raise AuthenticationFailed("expected Authorization: Bearer or Basic")
+
+    async def _identify_password(self, username: str, password: str, address: str) -> Identity:
+        user = await self.check_password(username, password, address)
+        state = self._deps.replica.state
+        if find_second_factor(state, user.id) is None:
+            return _identity(state, user)
+        # An admin may just have removed the second factor at another node.
+        if await self._learned(state):
+            return await self._identify_password(username, password, address)
+        error = AuthenticationFailed(
+            f"{username} has a second factor, so the password alone is not enough: log in, or use an API key"
+        )
+        self._journal.note(
+            user_id=user.id, address=address, action="password", target="", outcome=error.code, message=error.message
+        )
+        raise error
 
     async def identify_bearer(self, token: str) -> Identity:
         """As `identify_token`, but a token that this replica does not know yet is not refused."""
@@ -131,7 +148,7 @@ class Authenticator:
         return claims
 
     async def check_password(self, username: str, password: str, address: str) -> User:
-        """The user with this name and password.
+        """Return the user with this name and password. Callers that grant access must check the second factor, too.
 
         Raises:
             AuthenticationFailed: the name or the password is wrong. Both take the same time, so that a client cannot
@@ -211,11 +228,13 @@ def basic(authorization: str | None) -> tuple[str, str] | None:
 
 
 def _identity(state: State, user: User, claims: tokens.TokenClaims | None = None) -> Identity:
+    lacks_factor = must_enrol(state, user)
     return Identity(
         user_id=user.id,
         username=user.username,
         role=user.role,
-        grants=(grants.of_user(state, user),),
+        grants=(grants.of_roles(state, ()) if lacks_factor else grants.of_user(state, user),),
+        must_enrol=lacks_factor,
         credentials_version=user.credentials_version,
         token_id=claims.token_id if claims else None,
         token_expires_at_s=claims.expires_at_s if claims else None,

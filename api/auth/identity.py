@@ -32,6 +32,12 @@ class RunScope(Struct, frozen=True, kw_only=True):
         return Reach(frozenset({self.namespace}))
 
 
+ENROLMENT = frozenset(
+    {"GET /auth/me", "POST /auth/logout", "POST /auth/totp", "POST /auth/totp/confirm", "WS /requests"}
+)
+"""The operations of a user who lacks a required second factor. Each request on the socket is checked by itself."""
+
+
 class Identity(Struct, frozen=True, kw_only=True):
     """The user who sent a request.
 
@@ -42,6 +48,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         token_id: set if the user authenticated with a JWT; `token_expires_at_s` likewise.
         keys: the API key of the request, its parent and so on; empty for a token or a password.
         login: how the user proved who they are, and `session_id` in which session; see `AuditNote`.
+        must_enrol: whether the user lacks a required second factor. The grant then allows nothing.
         run: set if the request comes from a run that deploys a stack of this user.
     """
 
@@ -55,6 +62,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     keys: tuple[ApiKey, ...] = ()
     login: str = ""
     session_id: str = ""
+    must_enrol: bool = False
     run: RunScope | None = None
 
     @property
@@ -129,6 +137,13 @@ class Identity(Struct, frozen=True, kw_only=True):
         """
         if not self.reach(need).holds(namespace):
             raise self._denied(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
+
+    def require_enrolled(self, operation: str = "") -> None:
+        """Raise PermissionDenied if the user lacks a required second factor, unless `operation` helps to set it up."""
+        if self.must_enrol and operation not in ENROLMENT:
+            raise PermissionDenied(
+                f"this cluster requires a second factor, which {self.username} lacks: run `hivemind totp enable`"
+            )
 
     def _denied(self, need: Need, where: str = "") -> PermissionDenied:
         if self.run is not None and not self.run.limit(need).holds(self.run.namespace):

@@ -277,6 +277,7 @@ def _check_permission(
 ) -> tuple[Mapping[str, str], Reach]:
     """Return `authorise` without the audit log."""
     place, identity = route.place, names.identity
+    identity.require_enrolled(route.name)
     reach = identity.authorise(route.need)
     keys = names.keys(state, route.path, path, place)
     if place is None:

@@ -44,6 +44,7 @@ class Greeting(Struct, frozen=True, kw_only=True):
     Attributes:
         operations: what the user may do, as ``GET /apps``, with the namespaces, or null for everywhere.
         servers: the URLs of all nodes.
+        must_enrol: whether the user must set up a second factor before anything else.
     """
 
     user_id: str
@@ -53,6 +54,7 @@ class Greeting(Struct, frozen=True, kw_only=True):
     node: str
     version: str
     servers: Sequence[str]
+    must_enrol: bool
 
 
 class _Message(Struct, frozen=True):
@@ -152,6 +154,7 @@ class Conversation:
             node=deps.cluster.node_id,
             version=deps.settings.version,
             servers=sorted(list_member_origins(deps.replica.state, self._scope)),
+            must_enrol=identity.must_enrol,
         )
 
     def _take(self, data: str | bytes, nursery: trio.Nursery) -> None:

@@ -3,6 +3,7 @@
 ApiError
 ├── InvalidRequest          400 invalid_request
 ├── AuthenticationFailed    401 authentication_failed
+│   └── CodeRequired        401 code_required
 ├── PermissionDenied        403 permission_denied
 ├── NotFound                404 resource_not_found
 ├── MethodNotAllowed        405 method_not_allowed
@@ -90,6 +91,12 @@ class AuthenticationFailed(ApiError):
         super().__init__(message, headers={"WWW-Authenticate": 'Bearer realm="hivemind", Basic realm="hivemind"'})
 
 
+class CodeRequired(AuthenticationFailed):
+    """The password is right, but the user has a second factor."""
+
+    code = "code_required"
+
+
 class PermissionDenied(ApiError):
     status, code = 403, "permission_denied"
 
@@ -139,11 +146,11 @@ class RateLimited(ApiError):
 
 
 class LockedOut(RateLimited):
-    """Too many wrong passwords were tried."""
+    """Too many wrong passwords or codes were tried."""
 
-    def __init__(self, retry_after_s: float) -> None:
+    def __init__(self, retry_after_s: float, what: str = "passwords") -> None:
         super().__init__(retry_after_s)
-        self.message = f"Too many wrong passwords. Try again in {self.headers['Retry-After']} seconds."
+        self.message = f"Too many wrong {what}. Try again in {self.headers['Retry-After']} seconds."
 
 
 class InternalError(ApiError):

@@ -22,6 +22,7 @@ from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.routes import delegation
+from api.routes.second_factor_checks import Code, check_login_code
 from api.views.container import time_or_none
 from api.views.fields import same_fields
 from consensus.apply.user import find_with_descendants
@@ -31,6 +32,7 @@ from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, User, trace_lineage
+from consensus.queries.second_factors import find_second_factor, must_enrol
 from consensus.store.state import State
 
 _MOST_SERVERS = 10
@@ -39,8 +41,15 @@ MAX_GENERATIONS = 16
 
 
 class LoginBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The credentials of a login.
+
+    Attributes:
+        code: for a user with a second factor, the code of the authenticator app or a recovery code.
+    """
+
     username: str
     password: str
+    code: Code | None = None
 
 
 class LoginAnswer(Struct, frozen=True, kw_only=True):
@@ -48,6 +57,7 @@ class LoginAnswer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
+        must_enrol: whether the token allows only to set up a second factor, which the cluster requires.
     """
 
     token: str
@@ -56,6 +66,7 @@ class LoginAnswer(Struct, frozen=True, kw_only=True):
     role: str
     expires_at: str
     servers: list[str] = []
+    must_enrol: bool = False
 
 
 class IdentityAnswer(Struct, frozen=True, kw_only=True):
@@ -65,6 +76,8 @@ class IdentityAnswer(Struct, frozen=True, kw_only=True):
         role: the user's. An API key may have less.
         api_key: the name of the request's API key; null for a login or a password.
         expires_at: when the token or the key ends; null for never.
+        totp: whether the user has a second factor; `recovery_codes_left` counts its unused recovery codes.
+        must_enrol: whether these credentials allow only to set up a second factor, which the cluster requires.
     """
 
     user_id: str
@@ -72,6 +85,9 @@ class IdentityAnswer(Struct, frozen=True, kw_only=True):
     role: str
     api_key: str | None
     expires_at: str | None
+    totp: bool
+    recovery_codes_left: int
+    must_enrol: bool
 
 
 class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -132,10 +148,10 @@ API_KEY = Noun(
 
 
 async def login(call: Call) -> Response:
-    """Log in with a username and a password."""
+    """Log in with a username, a password and, if the user has a second factor, a code."""
     body = await call.decode_body(LoginBody)
     user = await call.services.authenticator.check_password(body.username, body.password, call.address)
-    return Response(start_session(call, user, tokens.PASSWORD))
+    return Response(start_session(call, user, await check_login_code(call, user, body.code)))
 
 
 def start_session(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
@@ -165,6 +181,7 @@ def start_session(call: Call, user: User, login: str, *, longest_s: float = math
         role=user.role,
         expires_at=format_utc(expires_at_s),
         servers=_list_servers(call.state),
+        must_enrol=must_enrol(call.state, user),
     )
 
 
@@ -178,6 +195,7 @@ def _list_servers(state: State) -> list[str]:
 async def get_identity(call: Call) -> Response:
     """Get the user of this request."""
     identity = call.identity
+    factor = find_second_factor(call.state, identity.user_id)
     return Response(
         IdentityAnswer(
             user_id=identity.user_id,
@@ -185,6 +203,9 @@ async def get_identity(call: Call) -> Response:
             role=identity.role,
             api_key=identity.keys[0].name if identity.keys else None,
             expires_at=time_or_none(identity.key_expires_at_s or identity.token_expires_at_s),
+            totp=factor is not None,
+            recovery_codes_left=0 if factor is None else len(factor.recovery_hashes),
+            must_enrol=identity.must_enrol,
         )
     )
 

@@ -24,6 +24,7 @@ from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
 from consensus.queries.provider_users import explain_lapse
+from consensus.queries.second_factors import find_second_factor
 from consensus.store.state import State
 
 _UPDATE = Need(Access.ADMIN, "users:update")
@@ -61,6 +62,7 @@ class UserItem(Struct, frozen=True, kw_only=True):
     Attributes:
         issuer: of the login provider at which the user logs in; null for a user with a password.
         lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+        totp: whether the user has a second factor.
     """
 
     id: str
@@ -70,6 +72,7 @@ class UserItem(Struct, frozen=True, kw_only=True):
     issuer: str | None
     lapse: str | None
     created_at: str
+    totp: bool
 
 
 def user_item(state: State, user: User, now_s: float) -> UserItem:
@@ -82,6 +85,7 @@ def user_item(state: State, user: User, now_s: float) -> UserItem:
         issuer=None if account is None else account.issuer,
         lapse=explain_lapse(state, user.id, now_s) or None,
         created_at=format_utc(user.created_at_s),
+        totp=find_second_factor(state, user.id) is not None,
     )
 
 
@@ -148,7 +152,7 @@ async def set_password(call: Call) -> Response:
     """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
     body = await call.decode_body(PasswordBody)
     if call.path["user_id"] == call.identity.user_id:
-        await _check_current_password(call, body.current_password)
+        await check_own_password(call, body.current_password, field="current_password")
     else:
         call.identity.authorise(_UPDATE)
         _require_rights_of(call, _find(call))
@@ -164,9 +168,9 @@ async def set_password(call: Call) -> Response:
     return Response(Message(id=user.id, message=f"{message}, nor the API keys {', '.join(keys)}" if keys else message))
 
 
-async def _check_current_password(call: Call, password: str | None) -> None:
+async def check_own_password(call: Call, password: str | None, *, field: str) -> None:
     """Raises PermissionDenied, LockedOut. Wrong guesses count as at a login, or a stolen key could try without end."""
-    refusal = PermissionDenied("current_password: expected your current password")
+    refusal = PermissionDenied(f"{field}: expected your current password")
     if password is None:
         raise refusal
     try:

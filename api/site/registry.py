@@ -76,6 +76,7 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
     authorization = _convert_token_login(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
     authorise_request(identity, "the registry")
+    identity.require_enrolled()
     # A push sends several requests for each layer, so that only the last one, with the manifest, counts.
     cost = int(request.method == "PUT" and "/manifests/" in request.path)
     dispatcher.admit(caller, cost=cost)

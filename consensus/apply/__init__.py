@@ -42,6 +42,7 @@ setting.py         settings of the whole cluster
 task.py            tasks; slots.py: their places in an app
 tenant.py          tenants and their quotas
 update_snapshot.py the snapshots of volumes before updates
+second_factor.py   the second factors of users
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
 volume_data.py     other data for volumes; volume_copy.py: the records of their copies
@@ -89,6 +90,7 @@ from consensus.apply import (
     priority,
     reboot,
     rows,
+    second_factor,
     secret,
     security_policy,
     service,
@@ -227,6 +229,13 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CreateApiKey: user.create_api_key,
     commands.DeleteApiKey: user.delete_api_key,
     commands.RevokeToken: user.revoke_token,
+    commands.BeginSecondFactor: second_factor.begin,
+    commands.ConfirmSecondFactor: second_factor.confirm,
+    commands.CountWrongCode: second_factor.count_wrong_code,
+    commands.RemoveSecondFactor: second_factor.remove,
+    commands.ReplaceRecoveryCodes: second_factor.replace_recovery_codes,
+    commands.UseCode: second_factor.use_code,
+    commands.MarkAuditExport: access.mark_audit_export,
     commands.CreateRole: access.create_role,
     commands.UpdateRole: access.update_role,
     commands.DeleteRole: access.delete_role,

@@ -12,6 +12,7 @@ from consensus.commands import (
     CreateRole,
     DeleteGroup,
     DeleteRole,
+    MarkAuditExport,
     RecordAccess,
     UpdateGroup,
     UpdateRole,
@@ -109,4 +110,12 @@ def record(draft: Draft, command: RecordAccess) -> AnyOutcome:
         key = draft.state.api_keys.get(key_id)
         if key is not None and used_s > (key.last_used_s or 0):
             draft.put(replace(key, last_used_s=used_s))
+    return Done()
+
+
+def mark_audit_export(draft: Draft, command: MarkAuditExport) -> AnyOutcome:
+    """Store the mark, unless it is the late command of an earlier leader."""
+    known = draft.state.export_marks.get(command.mark.name)
+    if known is None or known.number < command.mark.number:
+        draft.put(command.mark)
     return Done()

@@ -6,6 +6,7 @@ from collections.abc import Set
 
 from msgspec.structs import replace
 
+from consensus.apply import second_factor
 from consensus.apply.access import unknown_role
 from consensus.apply.draft import Draft
 from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
@@ -48,6 +49,8 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
             credentials_version=user.credentials_version + 1,
         ),
     )
+    if command.password_hash:
+        second_factor.unlock(draft, user.id)
     if command.revoke_keys:
         revoke_keys(draft, find_keys(draft.state, user.id))
     return Done()
@@ -81,6 +84,7 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     for _, pipeline in sorted(draft.state.pipelines.items()):
         if pipeline.owner is not None and pipeline.owner.user_id == user.id:
             draft.put(replace(pipeline, owner=None))
+    second_factor.forget(draft, user.id)
     revoke_keys(draft, find_keys(draft.state, user.id))
     if draft.state.feature_level >= BOUND_CREDENTIALS:
         # A cloud machine that is starting has its token from the cluster: no user has seen it.

@@ -48,6 +48,7 @@ from consensus.commands.access import (
     CreateRole,
     DeleteGroup,
     DeleteRole,
+    MarkAuditExport,
     RecordAccess,
     UpdateGroup,
     UpdateRole,
@@ -172,6 +173,14 @@ from consensus.commands.pipeline import (
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.priority import CreatePriorityClass, DeletePriorityClass
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
+from consensus.commands.second_factor import (
+    BeginSecondFactor,
+    ConfirmSecondFactor,
+    CountWrongCode,
+    RemoveSecondFactor,
+    ReplaceRecoveryCodes,
+    UseCode,
+)
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.security_policy import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.commands.service import CreateService, DeleteService, UpdateService
@@ -351,6 +360,13 @@ AnyCommand = (
     | CreateApiKey
     | DeleteApiKey
     | RevokeToken
+    | BeginSecondFactor
+    | ConfirmSecondFactor
+    | CountWrongCode
+    | RemoveSecondFactor
+    | ReplaceRecoveryCodes
+    | UseCode
+    | MarkAuditExport
     | CreateRole
     | UpdateRole
     | DeleteRole

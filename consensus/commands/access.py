@@ -6,7 +6,7 @@ from msgspec import field
 
 from consensus.commands.base import Command
 from consensus.model.access import Group, OwnRole
-from consensus.model.audit import AuditNote
+from consensus.model.audit import AuditNote, ExportMark
 
 
 class CreateRole(Command, frozen=True):
@@ -37,6 +37,12 @@ class UpdateGroup(Command, frozen=True):
 
 class DeleteGroup(Command, frozen=True):
     name: str
+
+
+class MarkAuditExport(Command, frozen=True):
+    """The leader has sent the audit log up to a record."""
+
+    mark: ExportMark
 
 
 class RecordAccess(Command, frozen=True):

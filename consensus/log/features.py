@@ -26,6 +26,7 @@ from typing import Any, Union, get_args, get_origin
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
+from consensus.commands.access import MarkAuditExport
 from consensus.commands.address import AnnounceHolder, AssignAddress
 from consensus.commands.alert_receiver import RecordSentAlerts
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
@@ -80,6 +81,14 @@ from consensus.commands.pipeline import (
 )
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
+from consensus.commands.second_factor import (
+    BeginSecondFactor,
+    ConfirmSecondFactor,
+    CountWrongCode,
+    RemoveSecondFactor,
+    ReplaceRecoveryCodes,
+    UseCode,
+)
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.service import CreateService
 from consensus.commands.setting import ChangeSettings
@@ -182,6 +191,8 @@ VOLUME_COPIES = 4
 BOUND_CREDENTIALS = 4
 """From this level on, log entries name the credentials of their request, keys and join tokens end with the key or user
 that created them, names of keys are unique for each user, and the scopes of a tenant end with it."""
+EXPORTED_AUDIT = 4
+"""From this level on, the leader sends the audit log to the target of the logs, and records how far it has come."""
 CONFINED_WORKLOADS = 4
 """From this level on, apps, jobs and pipelines note that their author's rights are limited."""
 GUARDED_SERVERS = 4
@@ -280,6 +291,13 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     SealMountOptions: 4,
     PinHostKey: DEPLOY_KEYS,
     StopApp: 4,
+    BeginSecondFactor: 4,
+    ConfirmSecondFactor: 4,
+    CountWrongCode: 4,
+    RemoveSecondFactor: 4,
+    ReplaceRecoveryCodes: 4,
+    UseCode: 4,
+    MarkAuditExport: 4,
     RollBackPipeline: 4,
     RecordPullRequest: 4,
     EndPreview: 4,

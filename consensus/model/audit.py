@@ -6,6 +6,7 @@ from msgspec import Struct
 
 REMEMBERED = 10_000
 """The number of records that are kept, which take about 3 MB of the state."""
+AUDIT_EXPORT = "audit"
 
 
 class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -37,3 +38,17 @@ class AuditRecord(AuditNote, frozen=True, kw_only=True, omit_defaults=True):
 
     number: int
     index: int
+
+
+class ExportMark(Struct, frozen=True, kw_only=True):
+    """How far the target of the logs has the audit log.
+
+    Attributes:
+        name: `AUDIT_EXPORT`.
+        number: the last record that needs no sending.
+        begin_s: when the target was set (Unix time); earlier records are not sent to it.
+    """
+
+    name: str
+    number: int
+    begin_s: float

@@ -19,6 +19,7 @@ from consensus.model.image_settings import ImageSettings
 from consensus.model.network import OverlaySettings
 from consensus.model.observability_settings import URL_PATTERN, LoggingSettings, MetricsSettings, TracingSettings
 from consensus.model.scheduling import SchedulerSettings
+from consensus.model.second_factor import AuthSettings
 from consensus.model.urls import url_problems
 from consensus.model.volume_settings import VolumeSettings
 
@@ -34,6 +35,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "logging": LoggingSettings,
         "domains": DomainSettings,
         "volumes": VolumeSettings,
+        "auth": AuthSettings,
     }
 )
 _LEVELS = {
@@ -43,6 +45,7 @@ _LEVELS = {
     "logging": 3,
     "domains": 3,
     "volumes": 4,
+    "auth": 4,
     "logging.tenant_id": 4,
     API_DOMAIN: 4,
     "domains.acme_profile": 4,

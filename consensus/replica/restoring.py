@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import address, reboot, volume_copy, volume_group
+from consensus.apply import address, reboot, second_factor, volume_copy, volume_group
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
@@ -35,7 +35,7 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
     The old nodes are removed, and their tasks wait for new nodes under new task ids. The old cluster's sessions and
     events are dropped: event ids contain the cluster's epoch, which is a new one. So are its join tokens and the
     certificates that it signed, which belong to the old CA. Images stay listed, without nodes that hold them. `admin`
-    replaces the user of the same id, if it is given, and that user's API keys are revoked.
+    replaces the user of the same id, if it is given, and that user's API keys and second factor are removed.
 
     Raises:
         ValueError: the backup's cluster was not founded yet.
@@ -73,6 +73,7 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
         if known is not None:
             admin = replace(known, password_hash=admin.password_hash, role=admin.role)
         draft.put(admin)
+        second_factor.forget(draft, admin.id)
         users.revoke_keys(draft, users.find_keys(draft.state, admin.id))
     newest = image.history.events[-1].position if image.history.events else image.history.forgotten
     return Image(

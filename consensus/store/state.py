@@ -20,7 +20,7 @@ from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
 from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
 from consensus.model.app import App, StoppedApp
 from consensus.model.app_spec import AppSpec
-from consensus.model.audit import AuditRecord
+from consensus.model.audit import AuditRecord, ExportMark
 from consensus.model.backup import BackupSchedule
 from consensus.model.certificate import AcmeAccount, Certificate
 from consensus.model.cloud_machine import CloudMachine
@@ -49,6 +49,7 @@ from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.reboot import RebootRun
 from consensus.model.run import Run
+from consensus.model.second_factor import SecondFactor
 from consensus.model.secret import DataKey, Secret, SecretAccess, SecretVersion
 from consensus.model.security_policy import SecurityPolicy
 from consensus.model.service import Service
@@ -189,6 +190,8 @@ class State(Struct, frozen=True, kw_only=True):
     storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
     login_providers: Annotated[Map[str, LoginProvider], Table(key="name", level=4)] = Map()
     provider_users: Annotated[Map[str, ProviderUser], Table(key="user_id", level=4)] = Map()
+    second_factors: Annotated[Map[str, SecondFactor], Table(key="user_id", level=4)] = Map()
+    export_marks: Annotated[Map[str, ExportMark], Table(key="name", level=4)] = Map()
     reboots: Annotated[Map[str, RebootRun], Table(key="id", level=4)] = Map()
     addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
     image_checks: Annotated[Map[str, ImageCheck], Table(key="app", level=4)] = Map()

@@ -80,6 +80,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "login": "commands.access.login:login",
         "logout": "commands.access.login:logout",
         "whoami": "commands.access.login:whoami",
+        "totp": "commands.access.totp:totp",
         "context": "commands.access.context:context",
         "user": "commands.access.user:user",
         "group": "commands.access.group:group",

@@ -1,4 +1,4 @@
-"""A new password for an admin who has forgotten the old one. It needs read access to a member's data-dir.
+"""A new password for an admin who has lost the old one or the second factor. It needs to read a member's data-dir.
 
 The command line connects to the daemon of that data-dir with the member's own identity, and the daemon proposes the
 change to the cluster.
@@ -16,10 +16,12 @@ import msgspec
 from msgspec import Struct
 
 from consensus.apply.user import plan_password_change
+from consensus.commands import Batch, RemoveSecondFactor
 from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.origin import Origin
 from consensus.model.user import Role
 from consensus.outcomes import Refusal
+from consensus.queries.second_factors import find_second_factor
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import known_peers
@@ -71,6 +73,8 @@ class PasswordReset:
             raise PeerRefusal("not_found", f"there is no user {asked.username!r}; the admins are: {admins}")
         password_hash = await self._hash_password(asked.password)
         command = plan_password_change(self._fsm.state, user.id, password_hash)
+        if find_second_factor(self._fsm.state, user.id) is not None:
+            command = Batch(commands=[command, RemoveSecondFactor(user.id)])
         target = f"/users/{user.id}/password"
         origin = Origin(user_id=user.id, address=peer, action="admin reset-password", target=target)
         try:
@@ -83,7 +87,7 @@ class PasswordReset:
 
 
 async def reset(data_dir: Path, username: str) -> str:
-    """Gives the user a new password, and returns it. The user's tokens and API keys are revoked.
+    """Gives the user a new password, and returns it. The user's tokens, API keys and second factor are removed.
 
     Raises:
         PeerUnreachable: the daemon of `data_dir` does not answer.

@@ -5,6 +5,7 @@ following.py       runs an export as the cluster's settings say
 metrics_port.py    metrics for Prometheus
 
 log_export.py      the logs of this node's containers, and of its daemon
+audit_export.py    the audit log, which only the leader sends
 container_log.py   reads the log of a container from where the target has it (positions.py, log_lines.py)
 courier.py         gathers lines of all containers into batches
 delivery.py        repeats a batch until the target takes it

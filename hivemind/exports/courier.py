@@ -60,14 +60,14 @@ class Courier:
             if self._size < BATCH_BYTES:
                 await trio.sleep(GATHER_S)
             batch = self._next_batch()
-            await self._deliver([waiting.part for waiting in batch])
+            await self.deliver([waiting.part for waiting in batch])
             for waiting in batch:
                 waiting.taken()
             self._size -= sum(waiting.size for waiting in batch)
             self._left.set()
             self._left = trio.Event()
 
-    async def _deliver(self, parts: Sequence[LogPart]) -> None:
+    async def deliver(self, parts: Sequence[LogPart]) -> None:
         """Deliver `parts`, in smaller requests if the target has refused one of their size.
 
         Each request is repeated by itself, so that the target does not get the earlier ones again.
@@ -82,7 +82,7 @@ class Courier:
             else:
                 return
         for half in halves or ():
-            await self._deliver(half)
+            await self.deliver(half)
 
     def _next_batch(self) -> list[_Waiting]:
         batch: list[_Waiting] = []

@@ -23,6 +23,7 @@ from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
 from consensus.model.task import HOLDER, Task, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
+from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
@@ -30,6 +31,7 @@ from hivemind.exports.following import follow_settings
 from hivemind.exports.log_lines import START, LogOrigin, LogPart
 from hivemind.exports.log_targets import log_target
 from hivemind.exports.positions import Positions
+from hivemind.orchestrator.leading import while_leading
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
 from runtime.gateway.local import NodeContainers
@@ -75,6 +77,7 @@ class LogExport:
         fsm: StateMachine,
         containers: NodeContainers,
         daemon: DaemonLines,
+        audit: AuditExport,
         *,
         login: Callable[[str], bytes],
         folder: Path,
@@ -85,6 +88,7 @@ class LogExport:
         self._fsm = fsm
         self._containers = containers
         self._daemon = daemon
+        self._audit = audit
         self._login = login
         self._now_s = now_s
         self._positions = Positions(folder / "log-positions.json")
@@ -129,7 +133,14 @@ class LogExport:
             nursery.start_soon(self._positions.run)
             nursery.start_soon(courier.run)
             nursery.start_soon(self._send_own, courier, settings.level)
+            audit = partial(while_leading, self._audit.raft, partial(self._send_audit, settings, endpoint.set_at_s))
+            nursery.start_soon(keep_running, "the audit log", audit)
             await self._follow_tasks(courier, nursery, endpoint.set_at_s)
+
+    async def _send_audit(self, settings: LoggingSettings, begin_s: float, _term: int) -> None:
+        """Use a connection of its own, so that records wait for no container, and end with the leadership."""
+        async with log_target(settings, lambda: self._secret(settings)) as target:
+            await self._audit.send(Courier(target, self._delivery), self._delivery, begin_s)
 
     async def _send_own(self, courier: Courier, level: str) -> None:
         self._daemon.open(level)

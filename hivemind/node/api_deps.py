@@ -78,6 +78,7 @@ def make_api_deps(
         fingerprint_key=token_keys.of_fingerprints,
         run_key=run_key,
         seal=keys.member_keys.seal,
+        unseal=keys.member_keys.unseal,
         join_token=join_token,
         render_metrics=figures.render,
         plan_deploy=Planner(core.fsm, membership),

@@ -9,6 +9,7 @@ from functools import partial
 from hivemind.alerting.notifier import FAST, AlertNotifier
 from hivemind.alerting.senders import Senders
 from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_spans import ContainerSpans
 from hivemind.exports.gateway import Exports
 from hivemind.exports.log_export import LogExport
@@ -64,6 +65,7 @@ class ExportParts:
             fsm,
             containers,
             own_lines,
+            AuditExport(fsm, core.leader_proposer, LeaderRaft(core.raft)),
             login=secrets.named,
             folder=config.data_dir,
             rng=core.rng,

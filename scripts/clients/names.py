@@ -185,6 +185,7 @@ FILES: Mapping[str, str] = {
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "reboots": "nodes",
+    "second_factors": "auth",
     "cluster_keys": "cluster",
     "upkeep": "cluster",
     "upgrades": "cluster",
@@ -216,6 +217,7 @@ GROUPS: Mapping[str, str] = {
     "reboots": "nodes",
     "security_policies": "security",
     "image_scans": "security",
+    "second_factors": "access",
     **dict.fromkeys(("alerts", "health", "upkeep", "upgrades", "config", "cluster_keys"), "cluster"),
     **dict.fromkeys(("auth", "users", "groups", "roles", "audit"), "access"),
     **dict.fromkeys(("login_providers", "single_sign_on", "route_logins"), "access"),
@@ -225,7 +227,7 @@ GROUPS: Mapping[str, str] = {
 }
 """Where the Python methods of a routes' module are, if not in a file of its name."""
 
-_INITIALISMS = frozenset({"api", "cpu", "http", "id", "ids", "ip", "rtt", "tcp", "url"})
+_INITIALISMS = frozenset({"api", "cpu", "http", "id", "ids", "ip", "rtt", "tcp", "totp", "url"})
 
 
 def go_name(name: str) -> str:

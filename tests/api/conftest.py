@@ -642,6 +642,7 @@ class World:
             previous_token_key=lambda: self.previous_token_key,
             run_key=b"of runs",
             seal=lambda plain: plain,
+            unseal=lambda sealed: sealed,
             join_token=self._join_token,
             rotate_member_key=self._rotate_member_key,
             render_metrics=lambda: b"# HELP hivemind_node_count\nhivemind_node_count 1\n",

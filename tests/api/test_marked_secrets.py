@@ -170,7 +170,10 @@ CARELESS: list[tuple[str, Any]] = [
     ("POST /cluster/keys", {"key": SECRET}),
     ("POST /auth/route-logins", {"ticket": SECRET}),
     ("POST /auth/sso/finish", {"provider": "it", "flow": SECRET, "code": SECRET, "state": "state"}),
-    ("POST /auth/login", {"username": "it", "password": f"{SECRET}-wrong"}),
+    ("POST /auth/login", {"username": "it", "password": f"{SECRET}-wrong", "code": SECRET}),
+    ("POST /auth/totp", {"password": SECRET}),
+    ("POST /auth/totp/confirm", {"code": SECRET}),
+    ("POST /auth/totp/disable", {"password": SECRET, "code": SECRET}),
     ("POST /graphql", {"query": "{ __typename }", "variables": {"unused": SECRET}, "extensions": {"a": SECRET}}),
 ]
 """Secrets in requests that may be refused, mostly because they are in the wrong place."""
@@ -191,7 +194,7 @@ async def planted(world: World) -> dict[str, str]:
         method, path = request.split()
         response = await client.open(f"/api{path}", method=method, json=body, headers=headers)
         status, answer = response.status_code, str(await response.get_data(as_text=True))
-        assert status < 300 or (number >= len(PLANTED) and status in (400, 401)), (request, answer)
+        assert status < 300 or (number >= len(PLANTED) and status in (400, 401, 403, 409)), (request, answer)
         answers[f"{request} ({number})"] = answer
     await world.app.journal.flush()
     return answers

@@ -29,6 +29,9 @@ EXCLUDED_PATHS = (
     "/users/{user_id}/password",
     "/users/{user_id}/role",
     "/auth/logout",
+    "/auth/totp",  # wrong passwords would lock the user out
+    "/auth/totp/recovery-codes",
+    "/auth/totp/disable",
     "/auth/rotate-keys",
     "/alert-receivers",  # nodes would send to generated addresses
     "/alert-receivers/{receiver_name}",

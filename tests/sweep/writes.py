@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,10 +18,11 @@ import yaml
 
 from api.formats.compose.model import ComposeProject
 from runtime.engine.image_build import BuildOptions
+from tests.support.authenticator_app import compute_code
 from tests.support.certificates import self_signed
 from tests.support.waiting import wait_until
 from tests.sweep import documents
-from tests.sweep.daemon import BACKUPS, PASSWORD, PATIENCE_S
+from tests.sweep.daemon import BACKUPS, PASSWORD, PATIENCE_S, Refused
 from tests.sweep.fields import Path
 from tests.sweep.samples import SERVER, Samples
 from tests.sweep.scene import Scene, served_app
@@ -679,6 +681,31 @@ def _access(scene: Scene) -> dict[str, Any]:
         make("POST", "/deploy", {**_idle_app(name), "ports": [{"container_port": 80}], "routes": [route]})
         return replace(logout(name), body={"ticket": scene.fetch_ticket(f"{name}.test")}, closes_domains=True)
 
+    def send_as(headers: Mapping[str, str], path: str, body: Any) -> Any:
+        answer = scene.daemon.send("POST", path, body, {name: text.encode() for name, text in headers.items()})
+        if not answer.is_success:
+            raise Refused(f"POST {path}: {answer.status_code} {answer.text[:600]}")
+        return answer.json()["data"]
+
+    def begin_totp(name: str) -> Write:
+        make("POST", "/users", user(name))
+        token = make("POST", "/auth/login", user(name))["token"]
+        return Write({"password": PASSWORD}, headers={"Authorization": f"Bearer {token}"})
+
+    def confirm_totp(name: str) -> Write:
+        begin = begin_totp(name)
+        url = send_as(begin.headers, "/auth/totp", begin.body)["otpauth_url"]
+        return Write({"code": compute_code(url, time.time())}, headers=begin.headers)
+
+    def change_totp(name: str) -> Write:
+        confirm = confirm_totp(name)
+        codes = send_as(confirm.headers, "/auth/totp/confirm", confirm.body)["recovery_codes"]
+        return Write({"password": PASSWORD, "code": codes[0]}, headers=confirm.headers)
+
+    def reset_totp(name: str) -> Write:
+        change_totp(name)
+        return Write(None, [name])
+
     def key(name: str) -> Write:
         return Write(None, [make("POST", "/auth/api-keys", {"name": name})["id"]])
 
@@ -709,6 +736,11 @@ def _access(scene: Scene) -> dict[str, Any]:
         "POST /auth/sso/finish": sign_on,
         "POST /auth/logout": logout,
         "POST /auth/route-logins": enter,
+        "POST /auth/totp": begin_totp,
+        "POST /auth/totp/confirm": confirm_totp,
+        "POST /auth/totp/recovery-codes": change_totp,
+        "POST /auth/totp/disable": change_totp,
+        "DELETE /users/{user_id}/totp": reset_totp,
         "POST /auth/api-keys": lambda name: Write({"name": name}),
         "DELETE /auth/api-keys/{key_id}": key,
     }

@@ -9,6 +9,18 @@ import warnings
 import click
 
 password_stdin_option = click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
+code_option = click.option("--code", help="Code of your second factor, or a recovery code. Prompted for if needed.")
+
+
+def ask_code(text: str = "Code of your authenticator app, or a recovery code") -> str:
+    """Ask for the code of a second factor. Without a terminal, it is a line of standard input.
+
+    Raises click.UsageError if there is none.
+    """
+    code = str(click.prompt(text, err=True)) if sys.stdin.isatty() else sys.stdin.readline().strip()
+    if not code:
+        raise click.UsageError("there is no terminal to ask for the code of your second factor: use --code")
+    return code
 
 
 def ask_password(text: str, *, twice: bool = False) -> str:

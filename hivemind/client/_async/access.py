@@ -80,6 +80,27 @@ class AsyncAccessMethods(AsyncOperations):
         """Set the role of a user."""
         return typed(await self.put(f"/users/{path_part(user_id)}/role", {"role": role}), models.Done)
 
+    async def begin_totp(self, password: str) -> models.TotpSecret:
+        """Create the secret of your second factor. It counts only after its confirmation."""
+        return typed(await self.post("/auth/totp", {"password": password}), models.TotpSecret)
+
+    async def confirm_totp(self, code: str) -> models.RecoveryCodes:
+        """Turn your second factor on with its first code. Your other logins end; your API keys stay."""
+        return typed(await self.post("/auth/totp/confirm", {"code": code}), models.RecoveryCodes)
+
+    async def replace_recovery_codes(self, password: str, code: str) -> models.RecoveryCodes:
+        """Replace all your recovery codes with new ones."""
+        body = {"password": password, "code": code}
+        return typed(await self.post("/auth/totp/recovery-codes", body), models.RecoveryCodes)
+
+    async def disable_totp(self, password: str, code: str) -> models.Done:
+        """Turn your second factor off. All your logins end."""
+        return typed(await self.post("/auth/totp/disable", {"password": password, "code": code}), models.Done)
+
+    async def reset_totp(self, user_id: str) -> models.Done:
+        """Remove the second factor of another user, who has lost the device. That user's logins end."""
+        return typed(await self.delete(f"/users/{path_part(user_id)}/totp"), models.Done)
+
     async def groups(self, **query: Scalar) -> Page[models.Group]:
         """List the groups."""
         return await self.list_of("/groups", "groups", models.Group, query)

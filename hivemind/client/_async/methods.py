@@ -23,9 +23,10 @@ from hivemind.client.specs import Spec
 class AsyncMethods(AsyncNounMethods, AsyncLogMethods, AsyncArchiveMethods):
     """The generated methods, and those whose answer has another form."""
 
-    async def login(self, username: str, password: str) -> models.Login:
-        """Log in. The client uses the new token from then on."""
-        answer = typed(await self.post("/auth/login", {"username": username, "password": password}), models.Login)
+    async def login(self, username: str, password: str, *, code: str | None = None) -> models.Login:
+        """Log in, with a `code` if the user has a second factor. The client uses the new token from then on."""
+        body = {"username": username, "password": password} | ({"code": code} if code else {})
+        answer = typed(await self.post("/auth/login", body), models.Login)
         self.credentials = Token(answer.token)
         return answer
 

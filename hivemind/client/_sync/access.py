@@ -80,6 +80,27 @@ class SyncAccessMethods(SyncOperations):
         """Set the role of a user."""
         return typed(self.put(f"/users/{path_part(user_id)}/role", {"role": role}), models.Done)
 
+    def begin_totp(self, password: str) -> models.TotpSecret:
+        """Create the secret of your second factor. It counts only after its confirmation."""
+        return typed(self.post("/auth/totp", {"password": password}), models.TotpSecret)
+
+    def confirm_totp(self, code: str) -> models.RecoveryCodes:
+        """Turn your second factor on with its first code. Your other logins end; your API keys stay."""
+        return typed(self.post("/auth/totp/confirm", {"code": code}), models.RecoveryCodes)
+
+    def replace_recovery_codes(self, password: str, code: str) -> models.RecoveryCodes:
+        """Replace all your recovery codes with new ones."""
+        body = {"password": password, "code": code}
+        return typed(self.post("/auth/totp/recovery-codes", body), models.RecoveryCodes)
+
+    def disable_totp(self, password: str, code: str) -> models.Done:
+        """Turn your second factor off. All your logins end."""
+        return typed(self.post("/auth/totp/disable", {"password": password, "code": code}), models.Done)
+
+    def reset_totp(self, user_id: str) -> models.Done:
+        """Remove the second factor of another user, who has lost the device. That user's logins end."""
+        return typed(self.delete(f"/users/{path_part(user_id)}/totp"), models.Done)
+
     def groups(self, **query: Scalar) -> Page[models.Group]:
         """List the groups."""
         return self.list_of("/groups", "groups", models.Group, query)

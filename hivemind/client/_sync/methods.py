@@ -24,9 +24,10 @@ from hivemind.client.specs import Spec
 class SyncMethods(SyncNounMethods, SyncLogMethods, SyncArchiveMethods):
     """The generated methods, and those whose answer has another form."""
 
-    def login(self, username: str, password: str) -> models.Login:
-        """Log in. The client uses the new token from then on."""
-        answer = typed(self.post("/auth/login", {"username": username, "password": password}), models.Login)
+    def login(self, username: str, password: str, *, code: str | None = None) -> models.Login:
+        """Log in, with a `code` if the user has a second factor. The client uses the new token from then on."""
+        body = {"username": username, "password": password} | ({"code": code} if code else {})
+        answer = typed(self.post("/auth/login", body), models.Login)
         self.credentials = Token(answer.token)
         return answer
 

@@ -8,6 +8,7 @@ access         the cluster, its settings and alerts, and its users
 addresses      addresses
 app_requests   app requests
 apps           containers, apps and deployments
+auth           auth
 backups        scheduled backups of volumes
 batch          several operations in one request
 certificates   certificates
@@ -94,6 +95,10 @@ from hivemind.client.models.apps import (
     Severities,
     Stats,
     Updated,
+)
+from hivemind.client.models.auth import (
+    RecoveryCodes,
+    TotpSecret,
 )
 from hivemind.client.models.backups import (
     BackupResult,
@@ -431,6 +436,7 @@ __all__ = [
     "RebootPlan",
     "RebootProgress",
     "RebootState",
+    "RecoveryCodes",
     "RememberedEvent",
     "RemovedImage",
     "ReplicaContainer",
@@ -472,6 +478,7 @@ __all__ = [
     "TenantMessage",
     "TenantNamespace",
     "TenantUsage",
+    "TotpSecret",
     "Tracing",
     "TracingExport",
     "Trigger",

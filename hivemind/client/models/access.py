@@ -118,6 +118,7 @@ class Login(Struct, frozen=True, kw_only=True):
 
     Attributes:
         servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
+        must_enrol: whether the token allows only to set up a second factor, which the cluster requires.
     """
 
     token: str
@@ -126,6 +127,7 @@ class Login(Struct, frozen=True, kw_only=True):
     expires_at: datetime
     role: str = ""
     servers: list[str] = field(default_factory=list)
+    must_enrol: bool = False
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -135,6 +137,8 @@ class Identity(Struct, frozen=True, kw_only=True):
         role: the user's. An API key may have less.
         api_key: the name of the request's API key; null for a login or a password.
         expires_at: when the token or the key ends; null for never.
+        totp: whether the user has a second factor; `recovery_codes_left` counts its unused recovery codes.
+        must_enrol: whether these credentials allow only to set up a second factor, which the cluster requires.
     """
 
     user_id: str
@@ -142,6 +146,9 @@ class Identity(Struct, frozen=True, kw_only=True):
     role: str
     api_key: str | None
     expires_at: datetime | None
+    totp: bool
+    recovery_codes_left: int
+    must_enrol: bool
 
 
 class ApiKey(Struct, frozen=True, kw_only=True):
@@ -172,6 +179,7 @@ class User(Struct, frozen=True, kw_only=True):
     Attributes:
         issuer: of the login provider at which the user logs in; null for a user with a password.
         lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+        totp: whether the user has a second factor.
     """
 
     id: str
@@ -181,6 +189,7 @@ class User(Struct, frozen=True, kw_only=True):
     groups: list[str] = field(default_factory=list)
     issuer: str | None = None
     lapse: str | None = None
+    totp: bool = False
 
 
 class Group(Struct, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ import { Enter } from "./parts/enter.js";
 import { Finder } from "./parts/finder.js";
 import { Icon } from "./parts/icon.js";
 import { Login } from "./parts/login.js";
+import { SecondFactor, SecondFactorButton } from "./parts/second-factor.js";
 import { SignOn } from "./parts/single-sign-on.js";
 import { Empty, Loading } from "./parts/state.js";
 import { SECTIONS } from "./pages.js";
@@ -131,6 +132,7 @@ function Frame() {
             <button type="button" class="icon" title=${`Theme: ${theme}`} aria-label=${`Theme: ${theme}`} onClick=${() => setTheme(nextTheme())}>
               <${Icon} name="theme" />
             </button>
+            <${SecondFactorButton} />
             <button type="button" class="icon" title="Log out" aria-label="Log out" onClick=${logOut}><${Icon} name="logout" /></button>
           </div>
           <p class="links"><a href="docs/">Manual</a><a href="api/docs">API</a></p>
@@ -147,6 +149,7 @@ function Frame() {
       </main>
     </div>
     ${finding && user && html`<${Finder} pages=${pagesToFind()} close=${() => setFinding(false)} />`}
+    <${SecondFactor} key=${user?.user_id} logOut=${logOut} />
     ${ended && html`<${Dialog} title="Log in again" leave="Log out" close=${() => setToken(null)}><${Login} again /><//>`}
     <${Notes} />`;
 }

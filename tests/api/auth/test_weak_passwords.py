@@ -60,6 +60,7 @@ async def test_every_route_that_sets_a_password_refuses_a_weak_one() -> None:
     }
     with_password = {route.name for route in all_routes() if "password" in getattr(route.body, "__struct_fields__", ())}
     only_used = {"POST /auth/login", "POST /images/check-login"}
+    only_used |= {name for name in with_password if name.startswith("POST /auth/totp")}
     assert {name for name in with_password if "/helm/" not in name} - only_used == requests.keys()
     before = world.fsm.state.users
     for name, (path, body) in requests.items():

@@ -6,13 +6,17 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+import trio
+from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
+from consensus.log.features import LEVEL
+from consensus.model.second_factor import Proof
 from consensus.replica.proposer import Committed
 from hivemind.credentials.password_reset import PasswordReset
 from runtime.peers.errors import PeerRefusal
-from tests.consensus.making import ADMIN, Feed
+from tests.consensus.making import ADMIN, CLUSTER, Feed
 
 
 async def reset(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
@@ -36,6 +40,15 @@ async def test_a_user_that_another_node_has_just_created_is_found() -> None:
 
     await reset(feed, catch_up)
     assert feed.state.users[ADMIN.id].password_hash == "hash of new"
+
+
+async def test_the_second_factor_goes_with_the_password() -> None:
+    feed = Feed()
+    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+    feed.accepted(c.BeginSecondFactor(ADMIN.id, "f", b"sealed"))
+    feed.accepted(c.ConfirmSecondFactor(ADMIN.id, Proof(factor_id="f", step=1), ()))
+    await reset(feed, trio.lowlevel.checkpoint)
+    assert not feed.state.second_factors
 
 
 async def test_an_unknown_user_is_refused_even_without_a_leader() -> None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.task import TaskState, TaskStatus
+from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.log_export import LogExport
 from hivemind.observability.logs import OWN_LINES, OwnLines
 from runtime.container_access import LogLine
@@ -48,12 +49,18 @@ def _start(feed: Feed) -> str:
     return task.id
 
 
+class Follower:
+    async def leads(self) -> None:
+        await trio.sleep_forever()
+
+
 def _export(feed: Feed, logs: FakeLogs, own: OwnLines, folder: Path) -> LogExport:
     return LogExport(
         "n1",
         feed.fsm,
         logs,  # type: ignore[arg-type]
         own,
+        AuditExport(feed.fsm, None, Follower()),
         login=lambda name: SECRETS[name],
         folder=folder,
         rng=random.Random(1),

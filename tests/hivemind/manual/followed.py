@@ -61,6 +61,7 @@ ELSEWHERE = {
     "lost-data": "tests/integration/test_lost_data.py",
     "previews": "tests/integration/test_previews.py",
     "single-sign-on": "tests/dashboard/test_single_sign_on.py",
+    "second-factor": "tests/integration/test_second_factor.py",
     "tls": "tests/integration/test_tls.py",
     "volume-snapshots": "tests/integration/test_volume_snapshots.py",
     "volume-copies": "tests/e2e/test_volume_copies.py",

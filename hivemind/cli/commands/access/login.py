@@ -14,7 +14,7 @@ from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.link import FINGERPRINT_VARIABLE, Link, find_pinned_link, make_login_link
 from hivemind.cli.connection.other_nodes import choose_node
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password
+from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
 from hivemind.cli.output.printing import show
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
 
@@ -32,6 +32,7 @@ from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
 @click.option("--sso", is_flag=True, help="Log in at the cluster's OpenID Connect provider, in a browser.")
 @click.option("--provider", help="The provider for --sso, if the cluster has several.")
 @click.option("--no-browser", is_flag=True, help="For --sso: print an address, and ask for the code that it leads to.")
+@code_option
 @password_stdin_option
 @partial(pass_session, with_context=False)
 def login(
@@ -40,6 +41,7 @@ def login(
     username: str,
     password: str | None,
     password_stdin: bool,
+    code: str | None,
     name: str | None,
     ca_fingerprint: str | None,
     sso: bool,
@@ -71,10 +73,7 @@ def login(
         _save(session, link, name, sign_on(replace(session, given_link=link), provider, has_browser=has_browser))
         return
     secret = password or ask_password("Password")
-    body = {"username": username, "password": secret}
-
-    data = replace(session, given_link=link).ask(lambda client: client.post("/auth/login", body), anonymous=True)
-    _save(session, link, name, data)
+    _save(session, link, name, _request_token(replace(session, given_link=link), username, secret, code))
 
 
 def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) -> None:
@@ -82,6 +81,19 @@ def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) 
     # Nodes of older versions name no other nodes.
     contexts.log_in(name, session.server, data["token"], link.ca, data.get("servers", ()) if link.ca else ())
     click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")
+    if data.get("must_enrol"):
+        click.echo("This cluster requires a second factor: run `hivemind totp enable` first.", err=True)
+
+
+def _request_token(session: Session, username: str, password: str, code: str | None) -> Any:
+    """Return the answer to a login. Ask for a code if the user has a second factor and gave none."""
+    body = {"username": username, "password": password} | ({"code": code} if code else {})
+    try:
+        return session.ask(lambda client: client.post("/auth/login", body), anonymous=True)
+    except ApiError as error:
+        if error.code != "code_required":
+            raise
+    return _request_token(session, username, password, ask_code())
 
 
 def _choose_link(session: Session, fingerprint: str | None) -> Link:

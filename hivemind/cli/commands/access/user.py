@@ -11,7 +11,7 @@ from hivemind.cli.inputs.password_input import ask_password, password_stdin_opti
 from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
 
-_COLUMNS = {"ID": "id", "ROLE": "role", "GROUPS": "groups", "CREATED": "created_at"}
+_COLUMNS = {"ID": "id", "ROLE": "role", "GROUPS": "groups", "TOTP": "totp", "CREATED": "created_at"}
 
 
 @click.group()

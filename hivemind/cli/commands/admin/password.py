@@ -18,7 +18,7 @@ from hivemind.cli.exits import Exit
 )
 @click.option("--user", default="admin", show_default=True, help="User whose password is reset.")
 def reset_password(data_dir: Path | None, user: str) -> None:
-    """Generate a new password for an admin, and print it. The user's tokens and API keys are revoked.
+    """Generate a new password for an admin, and print it. The user's tokens, API keys and second factor end.
 
     Run the command on the machine of a node, as the user of its daemon: it must be able to read the data directory.
     """

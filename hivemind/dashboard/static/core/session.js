@@ -14,6 +14,7 @@ const KEY = "hivemind.token";
  * @property {string} node
  * @property {string} version
  * @property {string[]} servers
+ * @property {boolean} must_enrol
  */
 
 /** The token of the login, or null. @type {Store<string | null>} */

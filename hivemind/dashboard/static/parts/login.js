@@ -1,7 +1,7 @@
 // The login. It also covers an open page whose login has ended; the page stays as it is.
 
 import { apiUrl } from "../core/connection.js";
-import { html, useState } from "../core/html.js";
+import { html, useEffect, useState } from "../core/html.js";
 import { greeting, setToken } from "../core/session.js";
 import { Field } from "./form.js";
 import { SignOnLinks } from "./single-sign-on.js";
@@ -12,10 +12,19 @@ function secureAddress() {
   return location.href.replace(/^http:/, "https:");
 }
 
+/** @param {{code: string, set: (code: string) => void}} props */
+function CodeField({ code, set }) {
+  // Browsers honour `autofocus` only once for a page.
+  useEffect(() => document.getElementsByName("code")[0]?.focus(), []);
+  return html`<${Field} label="Code" hint="From your authenticator app, or a recovery code." value=${code} set=${set} more=${{ name: "code", autocomplete: "one-time-code" }} />`;
+}
+
 /** @param {{again?: boolean}} props */
 export function Login({ again = false }) {
   const [username, setUsername] = useState(greeting.value?.username ?? "");
   const [password, setPassword] = useState("");
+  // Null until the node has asked for a code.
+  const [code, setCode] = useState(/** @type {string | null} */ (null));
   const [refusal, setRefusal] = useState("");
   const [busy, setBusy] = useState(false);
   const submit = async (/** @type {Event} */ event) => {
@@ -24,10 +33,15 @@ export function Login({ again = false }) {
     setRefusal("");
     try {
       const headers = { "Content-Type": "application/json" };
-      const body = JSON.stringify({ username, password });
+      const body = JSON.stringify({ username, password, ...(code && { code }) });
       const send = () => fetch(apiUrl("/auth/login"), { method: "POST", headers, body });
       // Browsers give up requests when the network changes, so a second try may succeed at once.
       const answer = await (await send().catch(send)).json();
+      if (answer.error?.code === "code_required") {
+        setCode("");
+        setBusy(false);
+        return;
+      }
       if (!answer.success) throw new Error(answer.error.message);
       setToken(answer.data.token);
     } catch (error) {
@@ -44,6 +58,7 @@ export function Login({ again = false }) {
     <${Field} label="User name" value=${username} set=${setUsername} required more=${{ name: "username", autocomplete: "username", autofocus: !username }} />
     <${Field} label="Password" type="password" value=${password} set=${setPassword} required
       more=${{ name: "password", autocomplete: "current-password", autofocus: Boolean(username) }} />
+    ${code !== null && html`<${CodeField} code=${code} set=${setCode} />`}
     ${refusal && html`<p class="problem" role="alert">${refusal}</p>`}
     <button type="submit" class="button primary" disabled=${busy}>Log in</button>
     <${SignOnLinks} again=${again} />

@@ -37,3 +37,42 @@ func (c *Client) DeleteAPIKey(ctx context.Context, id string) (*types.Done, erro
 func (c *Client) RotateKeys(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/auth/rotate-keys", nil)
 }
+
+// BeginTOTP creates the secret of your second factor. It counts only after its confirmation.
+func (c *Client) BeginTOTP(ctx context.Context, password string) (*types.TotpSecret, error) {
+	body := struct {
+		Password string `json:"password"`
+	}{password}
+	return one[types.TotpSecret](ctx, c, post, "/auth/totp", body)
+}
+
+// ConfirmTOTP turns your second factor on with its first code. Your other logins end; your API keys stay.
+func (c *Client) ConfirmTOTP(ctx context.Context, code string) (*types.RecoveryCodes, error) {
+	body := struct {
+		Code string `json:"code"`
+	}{code}
+	return one[types.RecoveryCodes](ctx, c, post, "/auth/totp/confirm", body)
+}
+
+// ReplaceRecoveryCodes replaces all your recovery codes with new ones.
+func (c *Client) ReplaceRecoveryCodes(ctx context.Context, password, code string) (*types.RecoveryCodes, error) {
+	body := struct {
+		Password string `json:"password"`
+		Code     string `json:"code"`
+	}{password, code}
+	return one[types.RecoveryCodes](ctx, c, post, "/auth/totp/recovery-codes", body)
+}
+
+// DisableTOTP turns your second factor off. All your logins end.
+func (c *Client) DisableTOTP(ctx context.Context, password, code string) (*types.Done, error) {
+	body := struct {
+		Password string `json:"password"`
+		Code     string `json:"code"`
+	}{password, code}
+	return one[types.Done](ctx, c, post, "/auth/totp/disable", body)
+}
+
+// ResetTOTP removes the second factor of another user, who has lost the device. That user's logins end.
+func (c *Client) ResetTOTP(ctx context.Context, userID string) (*types.Done, error) {
+	return one[types.Done](ctx, c, remove, "/users/"+part(userID)+"/totp", nil)
+}

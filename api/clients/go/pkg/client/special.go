@@ -8,7 +8,15 @@ import (
 
 // Login logs in with a username and a password. The client uses the new token from then on.
 func (c *Client) Login(ctx context.Context, username, password string) (*types.Login, error) {
+	return c.LoginWithCode(ctx, username, password, "")
+}
+
+// LoginWithCode logs in a user who has a second factor, with the code of the authenticator app or a recovery code.
+func (c *Client) LoginWithCode(ctx context.Context, username, password, code string) (*types.Login, error) {
 	body := map[string]string{"username": username, "password": password}
+	if code != "" {
+		body["code"] = code
+	}
 	answer, err := one[types.Login](ctx, c, post, "/auth/login", body)
 	if err == nil {
 		c.SetToken(answer.Token)

@@ -1,6 +1,6 @@
 // The users.
 
-import { part, post, put } from "../../core/api.js";
+import { del, part, post, put } from "../../core/api.js";
 import { html, useState } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
 import { greeting, may } from "../../core/session.js";
@@ -18,6 +18,7 @@ const COLUMNS = [
   { title: "Role", value: (user) => user.role },
   { title: "Groups", value: (user) => user.groups?.join(", ") },
   { title: "Login", value: (user) => user.lapse ?? user.issuer ?? "password" },
+  { title: "Second factor", value: (user) => (user.totp ? "on" : "") },
   since("Created", "created_at"),
   actions((user) => html`<${RowActions} user=${user} />`),
 ];
@@ -53,6 +54,10 @@ function RowActions({ user }) {
       <${Field} label="New password" value=${password} set=${setPassword} ...${secret("new-password")} />
       <${Check} label="Keep the API keys" value=${keepKeys} set=${setKeepKeys} hint="Otherwise they are revoked, like the user's sessions." />
     <//>`}
+    ${!own &&
+    user.totp &&
+    html`<${Action} needs="DELETE /users/{user_id}/totp" label="Reset second factor" kind="danger" title=${`Remove the second factor of ${user.username}?`}
+      about="The user's sessions end, and the password alone is enough for the next login." command=${["totp", "reset", user.id]} run=${() => del(`${path}/totp`)} done=${`${user.username} has no second factor`} />`}
     ${!own &&
     html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="The user's sessions and API keys are revoked immediately." command=${["user", "delete", user.id]} path=${path} />`}
   `;

@@ -4,15 +4,22 @@ package types
 
 import "time"
 
-// Login is the token of a login.
+// Login is the credentials of a login.
 type Login struct {
+	Username string `json:"username"`
+	Password string `json:"password"`
+	// Code: for a user with a second factor, the code of the authenticator app or a recovery code.
+	Code      string    `json:"code,omitempty"`
 	Token     string    `json:"token"`
 	UserID    string    `json:"user_id"`
-	Username  string    `json:"username"`
 	Role      string    `json:"role"`
 	ExpiresAt time.Time `json:"expires_at"`
 	// Servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
-	Servers *[]string `json:"servers"`
+	Servers *[]string `json:"servers,omitempty"`
+	// MustEnrol: whether the token allows only to set up a second factor, which the cluster requires.
+	MustEnrol *bool `json:"must_enrol,omitempty"`
+
+	rest string // of a newer server
 }
 
 // Identity is the user who has sent the request.
@@ -25,6 +32,11 @@ type Identity struct {
 	APIKey string `json:"api_key"`
 	// ExpiresAt: when the token or the key ends; null for never.
 	ExpiresAt *time.Time `json:"expires_at"`
+	// TOTP: whether the user has a second factor; RecoveryCodesLeft counts its unused recovery codes.
+	TOTP              bool `json:"totp"`
+	RecoveryCodesLeft int  `json:"recovery_codes_left"`
+	// MustEnrol: whether these credentials allow only to set up a second factor, which the cluster requires.
+	MustEnrol bool `json:"must_enrol"`
 }
 
 // APIKey is an API key.
@@ -53,4 +65,19 @@ type NewAPIKey struct {
 	// ExpiresAt: a key that is created with a key ends with that one at the latest.
 	ExpiresAt string   `json:"expires_at,omitempty"`
 	ExpiresIn Quantity `json:"expires_in,omitempty"`
+}
+
+// TotpSecret is the secret for an authenticator app, which only this response contains.
+type TotpSecret struct {
+	// OtpauthURL: the text of the QR code that such apps scan.
+	OtpauthURL string `json:"otpauth_url"`
+	// Secret: in Base32, for typing.
+	Secret string `json:"secret"`
+}
+
+// RecoveryCodes is answered by POST /auth/totp/confirm. Codes for logins without the authenticator app. Each works
+// once, and only this response contains them.
+type RecoveryCodes struct {
+	RecoveryCodes []string `json:"recovery_codes"`
+	Message       string   `json:"message"`
 }

@@ -1130,6 +1130,18 @@ func (j JoinToken) MarshalJSON() ([]byte, error) {
 	return marshal(plain(j), j.rest)
 }
 
+// UnmarshalJSON keeps the fields that Login lacks.
+func (l *Login) UnmarshalJSON(data []byte) error {
+	type plain Login
+	return unmarshal(data, (*plain)(l), &l.rest)
+}
+
+// MarshalJSON adds the fields that Login lacks.
+func (l Login) MarshalJSON() ([]byte, error) {
+	type plain Login
+	return marshal(plain(l), l.rest)
+}
+
 // UnmarshalJSON keeps the fields that Group lacks.
 func (g *Group) UnmarshalJSON(data []byte) error {
 	type plain Group

@@ -15,6 +15,8 @@ type User struct {
 	// Lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
 	Lapse     string    `json:"lapse"`
 	CreatedAt time.Time `json:"created_at"`
+	// TOTP: whether the user has a second factor.
+	TOTP bool `json:"totp"`
 }
 
 // NewUser is a new user.

@@ -1,0 +1,84 @@
+"""Checks the code of a second factor in a request."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+from nacl.exceptions import CryptoError
+
+from api.auth import tokens, totp
+from api.dispatch.call import Call
+from api.http.errors import AuthenticationFailed, CodeRequired, Conflict, LockedOut, PermissionDenied, translate_refusal
+from consensus.apply.second_factor import LOCKED
+from consensus.commands import AnyCommand, CountWrongCode, UseCode
+from consensus.model.second_factor import Proof, SecondFactor
+from consensus.model.user import User
+from consensus.outcomes import AnyOutcome, Refusal
+from consensus.queries.second_factors import find_second_factor
+
+Code = Annotated[str, Meta(max_length=64)]
+
+
+async def check_login_code(call: Call, user: User, code: str | None) -> str:
+    """Use up the code of a user whose password was right, and return the kind of login, as in `AuditNote`.
+
+    Raises:
+        CodeRequired: the user has a second factor, and the request no code.
+        AuthenticationFailed: the code is wrong or used.
+        LockedOut: there were too many wrong codes before.
+        consensus.errors.Unavailable: there is no leader, so nobody knows whether the code is unused.
+    """
+    factor = find_second_factor(call.state, user.id)
+    if factor is None:
+        return tokens.PASSWORD
+    if not code:
+        raise CodeRequired("code: expected the code of your authenticator app, or a recovery code")
+    try:
+        proof = await prove(call, factor, code)
+        await _propose(call, user.id, UseCode(user.id, proof))
+    except PermissionDenied as error:
+        refusal = AuthenticationFailed(error.message)
+        call.services.journal.note(
+            user_id=user.id, address=call.address, action="code", target="", outcome=refusal.code, message=error.message
+        )
+        raise refusal from None
+    return "recovery-code" if proof.recovery_hash else "totp"
+
+
+async def prove(call: Call, factor: SecondFactor, code: str) -> Proof:
+    """Return the proof for a right code, which a command must then use up. A wrong code is counted.
+
+    Raises PermissionDenied, LockedOut, and Conflict if the secret cannot be decrypted.
+    """
+    if (recovery_hash := totp.hash_recovery_code(code)) in factor.recovery_hashes:
+        return Proof(factor_id=factor.id, recovery_hash=recovery_hash)
+    if call.now_s < factor.locked_until_s:
+        raise LockedOut(factor.locked_until_s - call.now_s, "codes")
+    try:
+        secret = call.deps.unseal(factor.secret_sealed)
+    except CryptoError:
+        raise Conflict(
+            "the cluster was restored without the key to your second factor: use a recovery code, or ask an admin for"
+            f" `hivemind totp reset {factor.user_id}`"
+        ) from None
+    step = totp.find_step(secret, code, call.now_s)
+    if step is None:
+        await _propose(call, factor.user_id, CountWrongCode(factor.user_id))
+        raise PermissionDenied("code: this one is wrong; if the next one fails too, check the clock of your device")
+    return Proof(factor_id=factor.id, step=step)
+
+
+def raise_refusal(call: Call, user_id: str, outcome: AnyOutcome) -> None:
+    """Raise the error for the `outcome` of a command with a code, if it was refused."""
+    if outcome == LOCKED:
+        factor = call.state.second_factors.get(user_id)
+        raise LockedOut(0.0 if factor is None else factor.locked_until_s - call.now_s, "codes")
+    if isinstance(outcome, Refusal):
+        raise translate_refusal(outcome)
+
+
+async def _propose(call: Call, user_id: str, command: AnyCommand) -> None:
+    """Propose without the request's origin: a login has no identity yet, and no Idempotency-Key may hide a guess."""
+    committed = await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)
+    raise_refusal(call, user_id, committed.outcome)

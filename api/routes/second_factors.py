@@ -1,0 +1,195 @@
+"""Turning a user's second factor on and off, and its recovery codes."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import secrets
+
+from msgspec import Struct
+
+from api.auth import grants, totp
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import Conflict, PermissionDenied, translate_refusal
+from api.http.responses import Message, Response
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
+from api.routes.auth import repeatable_seed
+from api.routes.second_factor_checks import Code, prove, raise_refusal
+from api.routes.users import check_own_password
+from consensus.commands import BeginSecondFactor, ConfirmSecondFactor, RemoveSecondFactor, ReplaceRecoveryCodes
+from consensus.log.features import get_first_level
+from consensus.model.second_factor import Proof, SecondFactor
+from consensus.outcomes import refuse_level
+from consensus.queries.second_factors import find_second_factor
+
+_SHOWN_ONCE = "an earlier request with this Idempotency-Key got the answer, which is shown only once"
+
+
+class TotpBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Your present password."""
+
+    password: str
+
+
+class TotpCodeBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The code that your authenticator app shows now."""
+
+    code: Code
+
+
+class TotpProofBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Your password, and a code of your authenticator app or a recovery code."""
+
+    password: str
+    code: Code
+
+
+class TotpSecret(Struct, frozen=True, kw_only=True):
+    """The secret for an authenticator app, which only this response contains.
+
+    Attributes:
+        otpauth_url: the text of the QR code that such apps scan.
+        secret: in Base32, for typing.
+    """
+
+    otpauth_url: str
+    secret: str
+
+
+class RecoveryCodes(Struct, frozen=True, kw_only=True):
+    """Codes for logins without the authenticator app. Each works once, and only this response contains them."""
+
+    recovery_codes: list[str]
+    message: str
+
+
+async def begin_totp(call: Call) -> Response:
+    """Create the secret of your second factor. It counts only after its confirmation."""
+    body, user_id = await call.decode_body(TotpBody), call.identity.user_id
+    if call.state.feature_level < (level := get_first_level(BeginSecondFactor)):
+        raise translate_refusal(refuse_level(call.state.feature_level, level))
+    user = call.state.users.get(user_id)
+    if user is not None and not user.password_hash:
+        raise Conflict("you log in at a provider, so set up your second factor there")
+    await check_own_password(call, body.password, field="password")
+    secret = (repeatable_seed(call, "totp") or secrets.token_bytes(totp.SECRET_BYTES))[: totp.SECRET_BYTES]
+    factor_id = hashlib.sha256(secret).hexdigest()[:16]
+    await call.propose(BeginSecondFactor(user_id, factor_id, call.deps.seal(secret)))
+    stored = call.state.second_factors.get(user_id)
+    if stored is None or stored.id != factor_id or stored.is_confirmed:
+        raise Conflict(_SHOWN_ONCE)
+    # Apps replace an entry of the same name, so the admins of two clusters need different ones.
+    cluster_id = "" if call.state.cluster is None else call.state.cluster.id
+    url = totp.format_url(secret, account=f"{call.identity.username}@{cluster_id[:8]}", issuer="Hivemind")
+    return Response(TotpSecret(otpauth_url=url, secret=base64.b32encode(secret).decode()))
+
+
+async def confirm_totp(call: Call) -> Response:
+    """Turn your second factor on with its first code. Your other logins end; your API keys stay."""
+    body, identity = await call.decode_body(TotpCodeBody), call.identity
+    factor = call.state.second_factors.get(identity.user_id)
+    if factor is None or (factor.is_confirmed and not call.is_repeated):
+        raise Conflict("no second factor waits for its confirmation; POST /api/auth/totp creates one")
+    proof, codes = await _prove(call, factor, body.code), _make_recovery_codes(call, factor.id)
+    hashes = tuple(map(totp.hash_recovery_code, codes))
+    command = ConfirmSecondFactor(identity.user_id, proof, hashes, identity.token_id or "")
+    raise_refusal(call, identity.user_id, await call.submit(command))
+    return _show_recovery_codes(call, codes, "The second factor is on, and your other logins have ended")
+
+
+async def replace_recovery_codes(call: Call) -> Response:
+    """Replace all your recovery codes with new ones."""
+    proof, user_id = await _prove_both_factors(call), call.identity.user_id
+    codes = _make_recovery_codes(call, proof.factor_id)
+    command = ReplaceRecoveryCodes(user_id, proof, tuple(map(totp.hash_recovery_code, codes)))
+    raise_refusal(call, user_id, await call.submit(command))
+    return _show_recovery_codes(call, codes, "Your earlier recovery codes no longer work")
+
+
+async def disable_totp(call: Call) -> Response:
+    """Turn your second factor off. All your logins end."""
+    proof, user_id = await _prove_both_factors(call), call.identity.user_id
+    raise_refusal(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
+    return Response(Message(id=user_id, message="The second factor is off; log in again"))
+
+
+async def reset_totp(call: Call) -> Response:
+    """Remove the second factor of another user, who has lost the device. That user's logins end."""
+    user = call.require_row(call.state.users, "user_id", "user")
+    if user.id == call.identity.user_id:
+        raise Conflict("your own second factor is turned off with your password and a code: `hivemind totp disable`")
+    delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_lasting(call, "a login without a second factor")
+    await call.propose(RemoveSecondFactor(user.id))
+    return Response(Message(id=user.id, message="Second factor removed; the user's logins have ended"))
+
+
+async def _prove_both_factors(call: Call) -> Proof:
+    body = await call.decode_body(TotpProofBody)
+    factor = find_second_factor(call.state, call.identity.user_id)
+    if factor is None:
+        raise Conflict("you have no second factor")
+    await check_own_password(call, body.password, field="password")
+    return await _prove(call, factor, body.code)
+
+
+async def _prove(call: Call, factor: SecondFactor, code: str) -> Proof:
+    """Return what `prove` does, and note a wrong code in the audit log."""
+    try:
+        return await prove(call, factor, code)
+    except PermissionDenied as error:
+        call.services.journal.note_request(
+            call.identity,
+            address=call.address,
+            action=call.route.name,
+            target=call.target,
+            outcome=error.code,
+            message=error.message,
+        )
+        raise
+
+
+def _make_recovery_codes(call: Call, factor_id: str) -> list[str]:
+    """Return new codes; the same ones if the client repeats its request with an Idempotency-Key.
+
+    `repeatable_seed` cannot serve: it depends on the version of the credentials, which the confirmation changes.
+    """
+    key = call.idempotency_key
+    if key is None:
+        return totp.derive_recovery_codes(secrets.token_bytes(32))
+    client = call.identity.key_id or call.identity.session_id
+    request = f"recovery-codes/{factor_id}/{client}/{key}".encode()
+    return totp.derive_recovery_codes(hmac.digest(call.deps.token_key(), request, "sha256"))
+
+
+def _show_recovery_codes(call: Call, codes: list[str], message: str) -> Response:
+    factor = find_second_factor(call.state, call.identity.user_id)
+    if factor is None or factor.recovery_hashes != tuple(map(totp.hash_recovery_code, codes)):
+        raise Conflict(_SHOWN_ONCE)
+    return Response(RecoveryCodes(recovery_codes=codes, message=message))
+
+
+ROUTES = (
+    *(
+        Route(method="POST", path=path, access=Access.SELF, handler=handler, body=body, answer=answer, batchable=False)
+        for path, handler, body, answer in (
+            ("/auth/totp", begin_totp, TotpBody, TotpSecret),
+            ("/auth/totp/confirm", confirm_totp, TotpCodeBody, RecoveryCodes),
+            ("/auth/totp/recovery-codes", replace_recovery_codes, TotpProofBody, RecoveryCodes),
+            ("/auth/totp/disable", disable_totp, TotpProofBody, Message),
+        )
+    ),
+    Route(
+        method="DELETE",
+        path="/users/{user_id}/totp",
+        access=Access.ADMIN,
+        permission="users:update",
+        handler=reset_totp,
+        answer=Message,
+        subject=Subject("users", "user_id"),
+    ),
+)

@@ -1,0 +1,124 @@
+"""The second factors of users. All nodes apply uses of codes in one order, so each code works once in the cluster."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.commands import (
+    BeginSecondFactor,
+    ConfirmSecondFactor,
+    CountWrongCode,
+    RemoveSecondFactor,
+    ReplaceRecoveryCodes,
+    UseCode,
+)
+from consensus.model.second_factor import Proof, SecondFactor, compute_wait_s
+from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, conflict, not_found
+from consensus.queries.second_factors import find_second_factor
+
+LOCKED = Refusal(code=RefusalCode.DENIED, message="there were too many wrong codes")
+USED = Refusal(code=RefusalCode.DENIED, message="code: this one was used already; expected the next one")
+_IS_ON = conflict("the second factor is on already; to change the device, turn it off first")
+_REPLACED = conflict("the second factor was removed or replaced meanwhile")
+
+
+def begin(draft: Draft, command: BeginSecondFactor) -> AnyOutcome:
+    if command.user_id not in draft.state.users:
+        return not_found("user", command.user_id)
+    if find_second_factor(draft.state, command.user_id) is not None:
+        return _IS_ON
+    draft.put(SecondFactor(user_id=command.user_id, id=command.factor_id, secret_sealed=command.secret_sealed))
+    return Done()
+
+
+def confirm(draft: Draft, command: ConfirmSecondFactor) -> AnyOutcome:
+    if find_second_factor(draft.state, command.user_id) is not None:
+        return _IS_ON
+    factor = _spend(draft, draft.state.second_factors.get(command.user_id), command.proof)
+    if isinstance(factor, Refusal):
+        return factor
+    draft.put(
+        replace(
+            factor,
+            is_confirmed=True,
+            recovery_hashes=command.recovery_hashes,
+            kept_token_id=command.token_id,
+            kept_version=_end_tokens(draft, command.user_id),
+        )
+    )
+    return Done()
+
+
+def use_code(draft: Draft, command: UseCode) -> AnyOutcome:
+    factor = _spend(draft, find_second_factor(draft.state, command.user_id), command.proof)
+    if isinstance(factor, Refusal):
+        return factor
+    draft.put(factor)
+    return Done()
+
+
+def count_wrong_code(draft: Draft, command: CountWrongCode) -> AnyOutcome:
+    factor = draft.state.second_factors.get(command.user_id)
+    if factor is None:
+        return _REPLACED
+    if draft.time_s < factor.locked_until_s:
+        return LOCKED
+    wait_s = compute_wait_s(factor.wrong_codes + 1)
+    draft.put(replace(factor, wrong_codes=factor.wrong_codes + 1, locked_until_s=wait_s and draft.time_s + wait_s))
+    return Done()
+
+
+def replace_recovery_codes(draft: Draft, command: ReplaceRecoveryCodes) -> AnyOutcome:
+    factor = _spend(draft, find_second_factor(draft.state, command.user_id), command.proof)
+    if isinstance(factor, Refusal):
+        return factor
+    draft.put(replace(factor, recovery_hashes=command.recovery_hashes))
+    return Done()
+
+
+def remove(draft: Draft, command: RemoveSecondFactor) -> AnyOutcome:
+    if command.user_id not in draft.state.users:
+        return not_found("user", command.user_id)
+    factor = find_second_factor(draft.state, command.user_id)
+    if factor is None:
+        return conflict(f"user {command.user_id!r} has no second factor")
+    if command.proof is not None and isinstance(refusal := _spend(draft, factor, command.proof), Refusal):
+        return refusal
+    forget(draft, command.user_id)
+    _end_tokens(draft, command.user_id)
+    return Done()
+
+
+def forget(draft: Draft, user_id: str) -> None:
+    """Delete the user's second factor, if there is one."""
+    if user_id in draft.state.second_factors:
+        draft.delete(SecondFactor, user_id)
+
+
+def unlock(draft: Draft, user_id: str) -> None:
+    """Forget the wrong codes of a user who has a new password: whoever guessed them cannot go on."""
+    factor = draft.state.second_factors.get(user_id)
+    if factor is not None and factor.wrong_codes:
+        draft.put(replace(factor, wrong_codes=0, locked_until_s=0.0))
+
+
+def _spend(draft: Draft, factor: SecondFactor | None, proof: Proof) -> SecondFactor | Refusal:
+    """Return `factor` after the use of a code."""
+    if factor is None or factor.id != proof.factor_id:
+        return _REPLACED
+    unlocked = replace(factor, wrong_codes=0, locked_until_s=0.0)
+    # Recovery codes cannot be guessed, so they let the user in while somebody else's guesses cause waits.
+    if proof.recovery_hash:
+        others = tuple(each for each in factor.recovery_hashes if each != proof.recovery_hash)
+        return USED if others == factor.recovery_hashes else replace(unlocked, recovery_hashes=others)
+    if draft.time_s < factor.locked_until_s:
+        return LOCKED
+    return USED if proof.step <= factor.last_step else replace(unlocked, last_step=proof.step)
+
+
+def _end_tokens(draft: Draft, user_id: str) -> int:
+    """Give the user's credentials a new version, and return it."""
+    user = draft.state.users[user_id]
+    draft.put(replace(user, credentials_version=user.credentials_version + 1))
+    return user.credentials_version + 1

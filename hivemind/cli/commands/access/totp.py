@@ -1,0 +1,89 @@
+"""``hivemind totp …``: the second factor of logins."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
+from hivemind.cli.output.printing import show
+from hivemind.cli.templates.verbs import add_request
+from hivemind.client import ApiError
+
+
+@click.group()
+def totp() -> None:
+    """Manage the second factor of logins: codes from an authenticator app."""
+
+
+@totp.command()
+@password_stdin_option
+@pass_session
+def enable(session: Session, password_stdin: bool) -> None:
+    """Set up your second factor: show the secret for an authenticator app, and ask for its first code.
+
+    Without a terminal, `hivemind totp confirm CODE` is the second step. The dashboard shows the secret as a QR code.
+    """
+    body = {"password": _get_password(password_stdin)}
+    show(session.output, session.ask(lambda client: client.post("/auth/totp", body)))
+    if password_stdin or not sys.stdin.isatty():
+        click.echo("Add the secret to your authenticator app, then run `hivemind totp confirm CODE`.", err=True)
+        return None
+    click.echo("Add the secret to your authenticator app.", err=True)
+    while True:
+        try:
+            return _confirm(session, ask_code("Code"))
+        except ApiError as error:
+            if error.status != 403:
+                raise
+            click.echo(error.message, err=True)
+
+
+@totp.command()
+@click.argument("code")
+@pass_session
+def confirm(session: Session, code: str) -> None:
+    """Turn on the second factor from `totp enable` with its first code, and print the recovery codes."""
+    _confirm(session, code)
+
+
+@totp.command()
+@code_option
+@password_stdin_option
+@pass_session
+def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> None:
+    """Replace your recovery codes, and print the new ones."""
+    body = {"password": _get_password(password_stdin), "code": code or ask_code()}
+    _show_codes(session, session.ask(lambda client: client.post("/auth/totp/recovery-codes", body)))
+
+
+@totp.command()
+@code_option
+@password_stdin_option
+@pass_session
+def disable(session: Session, code: str | None, password_stdin: bool) -> None:
+    """Turn your second factor off, as before a change of the device. All your logins end."""
+    body = {"password": _get_password(password_stdin), "code": code or ask_code()}
+    show(session.output, session.ask(lambda client: client.post("/auth/totp/disable", body)))
+
+
+add_request(totp, "reset", "DELETE", "/users/{user_id}/totp", "Remove the second factor of a user who has lost it.")
+
+
+def _get_password(from_stdin: bool) -> str:
+    return read_password() if from_stdin else ask_password("Password")
+
+
+def _confirm(session: Session, code: str) -> None:
+    _show_codes(session, session.ask(lambda client: client.post("/auth/totp/confirm", {"code": code})))
+
+
+def _show_codes(session: Session, answer: dict[str, Any]) -> None:
+    if session.output != "table":
+        show(session.output, answer)
+        return
+    click.echo(f"{answer['message']}. Each of these recovery codes works once; they are shown only now:", err=True)
+    click.echo("\n".join(answer["recovery_codes"]))

@@ -1,0 +1,270 @@
+"""Logins with a second factor."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from msgspec.structs import replace
+from nacl.exceptions import CryptoError
+from quart.testing.connections import WebsocketResponseError
+
+import api
+from api.app import create_app
+from api.auth.access import Access
+from api.auth.identity import ENROLMENT
+from api.catalog import all_routes, all_sockets
+from consensus import commands
+from consensus.log.features import LEVEL
+from consensus.queries import sealed
+from tests.api.conftest import Client, World
+from tests.api.test_access import basic, concrete
+from tests.api.test_delegation import STRONG, make_key
+from tests.api.test_scopes import scoped
+from tests.support.authenticator_app import compute_code
+
+
+@pytest.fixture
+async def world() -> World:
+    made = World()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+class Person:
+    """A user with an authenticator app."""
+
+    def __init__(self, world: World, name: str) -> None:
+        self.world, self.name, self.password = world, name, f"{name}-password"
+
+    async def begin(self) -> Person:
+        self.client = Client(self.world, await self.world.login(self.name))
+        status, made = await self.client.send("POST", "/auth/totp", {"password": self.password})
+        assert status == 200, made
+        self.url, self.secret = made["otpauth_url"], made["secret"]
+        return self
+
+    async def enrol(self) -> Person:
+        await self.begin()
+        status, made = await self.client.send("POST", "/auth/totp/confirm", {"code": self.read_code()})
+        assert status == 200, made
+        self.recovery_codes = made["recovery_codes"]
+        return self
+
+    def read_code(self, shift_s: float = 0) -> str:
+        return compute_code(self.url, self.world.clock.now_s + shift_s)
+
+    def wait_for_code(self) -> str:
+        self.world.clock.now_s += 30
+        return self.read_code()
+
+    async def log_in(self, code: str | None = None) -> tuple[int, Any]:
+        body = {"username": self.name, "password": self.password, "code": code}
+        return await Client(self.world, {}).send("POST", "/auth/login", body)
+
+    async def try_codes(self, *codes: str | None) -> list[int]:
+        return [(await self.log_in(code))[0] for code in codes]
+
+
+@pytest.fixture
+async def olga(world: World) -> Person:
+    return await Person(world, "olga").enrol()
+
+
+async def knock(world: World, headers: dict[str, str]) -> dict[str, int]:
+    """Return the status of every operation that needs credentials, also of sockets and of the registry."""
+    client, found = world.app.test_client(), {}
+    for route in all_routes():
+        if route.access is not Access.PUBLIC and route.name not in ENROLMENT:
+            found[route.name] = (
+                await client.open(f"/api{concrete(route)}", method=route.method, headers=headers, json={})
+            ).status_code
+    for socket in all_sockets():
+        if socket.name not in ENROLMENT:
+            async with client.websocket(f"/api{concrete(socket)}", headers=headers) as connection:
+                with pytest.raises(WebsocketResponseError) as refusal:
+                    await connection.receive()
+            found[socket.name] = refusal.value.response.status_code
+    found["registry"] = (await client.get("/v2/", headers=headers)).status_code
+    return found
+
+
+async def test_the_secret_counts_only_after_its_confirmation(world: World) -> None:
+    olga = await Person(world, "olga").begin()
+    assert olga.url.startswith("otpauth://totp/Hivemind:olga%40c1?")
+    assert await olga.try_codes(None) == [200]
+    assert (await olga.client.send("POST", "/auth/totp", {"password": "wrong"}))[0] == 403
+    assert (await olga.client.send("POST", "/auth/totp/confirm", {"code": olga.read_code(90)}))[0] == 403
+    assert (await olga.client.get("/auth/me"))["totp"] is False
+    await olga.enrol()
+    assert (await olga.log_in())[1]["code"] == "code_required"
+    assert (await olga.client.send("POST", "/auth/totp", {"password": olga.password}))[0] == 409
+    assert (await olga.client.send("POST", "/auth/totp/confirm", {"code": olga.wait_for_code()}))[0] == 409
+
+
+async def test_the_password_alone_opens_nothing(world: World) -> None:
+    password = basic("admin", "admin-password")
+    assert await Client(world, password).get("/apps")
+    earlier = Client(world, await world.login())
+    key, _ = await make_key(world, earlier, "ci")
+    admin = await Person(world, "admin").enrol()
+    assert set((await knock(world, password)).values()) == {401}
+    clients = (Client(world, password), earlier, admin.client, key)
+    assert [(await client.send("GET", "/auth/me"))[0] for client in clients] == [401, 401, 200, 200]
+    await key.send("PUT", "/users/admin/password", {"password": STRONG, "current_password": admin.password})
+    admin.password = STRONG
+    assert (await admin.client.send("GET", "/auth/me"))[0] == 401
+    assert await admin.try_codes(None, admin.wait_for_code()) == [401, 200]
+
+
+def test_each_check_of_a_password_is_known() -> None:
+    """A new caller must ask for the second factor before it grants access. users.py only confirms a login."""
+    root = Path(api.__file__).parent
+    callers = {str(path.relative_to(root)) for path in root.rglob("*.py") if ".check_password(" in path.read_text()}
+    assert callers == {"auth/authenticator.py", "routes/auth.py", "routes/users.py"}
+
+
+async def test_a_code_works_once(olga: Person) -> None:
+    assert await olga.try_codes(olga.read_code()) == [401]
+    skipped, code = olga.wait_for_code(), olga.wait_for_code()
+    assert await olga.try_codes(code, code, skipped, olga.read_code(60), olga.read_code(30)) == [
+        200,
+        401,
+        401,
+        401,
+        200,
+    ]
+    spare = olga.recovery_codes[0]
+    assert await olga.try_codes(spare.upper().replace("-", " "), spare) == [200, 401]
+    assert (await olga.client.get("/auth/me"))["recovery_codes_left"] == 9
+    await olga.world.app.journal.flush()
+    records = [record for _, record in sorted(olga.world.fsm.state.audit.items())]
+    assert [r.login for r in records if r.action == "POST /auth/login"] == ["password", "totp", "totp", "recovery-code"]
+    assert sum(record.action == "code" for record in records) == 5
+
+
+async def test_a_wrong_password_uses_no_code_and_counts_as_no_guess(olga: Person) -> None:
+    before, olga.password = olga.world.fsm.state.second_factors, "wrong"
+    for code in (None, olga.wait_for_code(), "000000"):
+        assert (await olga.log_in(code))[1]["code"] == "authentication_failed"
+    assert olga.world.fsm.state.second_factors is before
+
+
+async def test_guesses_cause_growing_waits_at_all_nodes(world: World, olga: Person) -> None:
+    for _ in range(5):
+        world.app = create_app(world.deps)
+        assert await olga.try_codes(olga.read_code(900)) == [401]
+    assert await olga.try_codes(olga.read_code(30)) == [429]
+    world.clock.now_s += 30
+    assert await olga.try_codes(olga.read_code(900)) == [401]
+    assert await olga.try_codes(olga.wait_for_code()) == [429]
+    assert await olga.try_codes(olga.wait_for_code()) == [200]
+    assert await olga.try_codes(*[olga.read_code(900)] * 6, olga.recovery_codes[0]) == [401] * 5 + [429, 200]
+
+
+async def test_guesses_at_once_are_limited_like_successive_ones(world: World, olga: Person) -> None:
+    """All requests pass the node's own look at the lock before the first one is counted."""
+    answers, propose, go = [], world.proposer.propose, trio.Event()
+
+    async def propose_late(*arguments: Any, **options: Any) -> Any:
+        await go.wait()
+        return await propose(*arguments, **options)
+
+    async def guess() -> None:
+        answers.extend(await olga.try_codes(olga.read_code(900)))
+
+    world.proposer.propose = propose_late
+    async with trio.open_nursery() as nursery:
+        for _ in range(20):
+            nursery.start_soon(guess)
+        await trio.testing.wait_all_tasks_blocked()
+        go.set()
+    assert sorted(answers) == [401] * 5 + [429] * 15
+
+
+async def test_changes_need_the_password_and_an_unused_code(olga: Person) -> None:
+    for path in ("/auth/totp/recovery-codes", "/auth/totp/disable"):
+        for password, code in (("wrong", olga.read_code(30)), (olga.password, "0"), (olga.password, olga.read_code())):
+            assert (await olga.client.send("POST", path, {"password": password, "code": code}))[0] == 403
+    proof = {"password": olga.password, "code": olga.wait_for_code()}
+    new = (await olga.client.send("POST", "/auth/totp/recovery-codes", proof))[1]["recovery_codes"]
+    assert await olga.try_codes(olga.recovery_codes[0], new[0]) == [401, 200]
+    assert (await olga.client.send("POST", "/auth/totp/disable", {**proof, "code": new[1]}))[0] == 200
+    assert (await olga.client.send("GET", "/auth/me"))[0] == 401
+    assert await olga.try_codes(None) == [200]
+
+
+async def test_a_repeated_request_gets_the_same_secrets(world: World) -> None:
+    olga = Person(world, "olga")
+    client = Client(world, await world.login("olga"))
+
+    async def send_twice(path: str, **body: str) -> Any:
+        first, second = [await client.request("POST", path, body, **{"Idempotency-Key": path}) for _ in range(2)]
+        assert (first[0], first[1]) == (200, second[1])
+        return first[1]["data"]
+
+    olga.url = (await send_twice("/auth/totp", password=olga.password))["otpauth_url"]
+    await send_twice("/auth/totp/confirm", code=olga.read_code())
+    made = await send_twice("/auth/totp/recovery-codes", password=olga.password, code=olga.wait_for_code())
+    assert await olga.try_codes(made["recovery_codes"][0]) == [200]
+
+
+async def test_only_somebody_with_all_rights_of_a_user_resets_the_factor(world: World, olga: Person) -> None:
+    clerk = await scoped(world, ("*", "users", "*"), name="clerk")
+    admin = (await Person(world, "admin").enrol()).client
+    brief, _ = await make_key(world, admin, "brief", expires_in="1h")
+    clients = (olga.client, clerk, brief, admin, admin)
+    assert [(await client.send("DELETE", "/users/olga/totp"))[0] for client in clients] == [403, 403, 403, 200, 409]
+    assert (await olga.client.send("GET", "/auth/me"))[0] == 401
+    assert await olga.try_codes(None) == [200]
+    assert (await admin.send("DELETE", "/users/admin/totp"))[0] == 409
+
+
+async def test_a_new_user_of_the_same_name_has_no_factor(world: World, admin: Client, olga: Person) -> None:
+    assert (await admin.get("/users/olga"))["totp"] is True
+    await admin.send("DELETE", "/users/olga")
+    await admin.send("POST", "/users", {"username": "olga", "password": olga.password})
+    assert await olga.try_codes(None) == [200]
+
+
+async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -> None:
+    key, _ = await make_key(world, admin, "ci")
+    assert (await admin.send("PUT", "/config/auth.require_totp", {"value": True}))[0] == 200
+    assert set((await knock(world, admin.headers)).values()) == {403}
+    assert (await Client(world, basic("admin", "admin-password")).send("GET", "/apps"))[0] == 403
+    assert (await Person(world, "admin").log_in())[1]["must_enrol"] is True
+    assert await key.get("/users")
+    assert await (await Person(world, "admin").enrol()).client.get("/users")
+    assert {each.name for each in (*all_routes(), *all_sockets())} >= ENROLMENT
+
+
+async def test_the_secret_is_sealed_and_recovery_codes_outlast_its_key(world: World, olga: Person) -> None:
+    state = world.fsm.state
+    assert state.second_factors["olga"] in sealed.list_rows(state)
+    assert not re.search("|".join([olga.secret, *olga.recovery_codes]), repr((state.second_factors, state.audit)))
+
+    def fail(value: bytes) -> bytes:
+        raise CryptoError
+
+    world.app = create_app(replace(world.deps, unseal=fail))
+    assert await olga.try_codes(olga.wait_for_code(), olga.recovery_codes[0]) == [409, 200]
+
+
+async def test_a_lagging_node_asks_for_the_code(world: World) -> None:
+    olga = await Person(world, "olga").begin()
+    proof = commands.second_factor.Proof(factor_id=world.fsm.state.second_factors["olga"].id, step=1)
+    world.cluster.lag(lambda: world.propose(commands.ConfirmSecondFactor("olga", proof, ())))
+    assert await olga.try_codes(None) == [401]
+    world.cluster.lag(lambda: world.propose(commands.RemoveSecondFactor("olga")))
+    assert await Client(world, basic("olga", olga.password)).get("/apps")
+
+
+async def test_nothing_is_set_up_during_an_upgrade() -> None:
+    world = World()
+    await world.found(feature_level=3)
+    admin = Client(world, await world.login())
+    assert (await admin.send("POST", "/auth/totp", {"password": "admin-password"}))[0] == 409
+    assert (await admin.send("PUT", "/config/auth.require_totp", {"value": True}))[0] == 409

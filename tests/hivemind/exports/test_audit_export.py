@@ -1,0 +1,96 @@
+"""The audit log reaches the target of the logs once, also across leaders."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+import trio
+from msgspec.structs import replace
+from trio.testing import MockClock
+
+from consensus import commands as c
+from consensus.log.features import LEVEL
+from consensus.model.audit import AuditNote
+from consensus.replica.proposer import LocalProposer
+from consensus.replica.state_machine import StateMachine
+from hivemind.exports.audit_export import AuditExport
+from hivemind.exports.courier import Courier
+from hivemind.exports.delivery import Delivery, Refused, TargetAway
+from hivemind.exports.log_formats import bulk
+from hivemind.exports.log_lines import LogPart
+from tests.consensus.making import ADMIN, CLUSTER
+
+BEGIN_S = 1000.0
+
+
+class Site:
+    """A cluster, and a target that notes the id of each document with the number of its record."""
+
+    def __init__(self) -> None:
+        self.fsm = StateMachine()
+        self.proposer = LocalProposer(self.fsm, now_s=lambda: BEGIN_S)
+        self.delivery = Delivery("logging", random.Random(1))
+        self.documents: list[tuple[str, int]] = []
+        self.is_away = False
+
+    async def send(self, parts: Sequence[LogPart]) -> Refused:
+        if self.is_away:
+            raise TargetAway("it is off")
+        rows: list[Any] = [json.loads(row) for row in bulk(parts, "logs").splitlines()]
+        for action, document in zip(rows[::2], rows[1::2], strict=True):
+            self.documents.append((action["create"]["_id"], json.loads(document["message"])["id"]))
+        return Refused()
+
+    async def note(self, count: int, time_s: float = BEGIN_S) -> None:
+        note = AuditNote(time_s=time_s, user_id="ann", address="10.0.0.1", action="POST /deploy")
+        await self.proposer.propose(c.RecordAccess(notes=[note] * count))
+
+    async def lead(self) -> list[int]:
+        """Be the leader for a minute, and return the numbers of all records that the target has."""
+        with trio.move_on_after(60):
+            export = AuditExport(self.fsm, self.proposer, None)
+            await export.send(Courier(self, self.delivery), self.delivery, BEGIN_S)
+        return [number for _, number in self.documents]
+
+
+async def found(level: int = LEVEL) -> Site:
+    site = Site()
+    await site.proposer.propose(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+    return site
+
+
+async def test_each_leader_goes_on_where_the_last_one_stopped(autojump_clock: MockClock) -> None:
+    site = await found()
+    await site.note(2, BEGIN_S - 1)
+    await site.note(600)
+    assert await site.lead() == list(range(3, 603))
+    await site.note(5)
+    site.is_away = True
+    assert await site.lead() == list(range(3, 603))
+    site.is_away = False
+    assert await site.lead() == list(range(3, 608))
+    assert len(dict(site.documents)) == 605
+    index = site.fsm.index
+    await site.lead()
+    assert (site.fsm.index, site.delivery.dropped) == (index, 0)
+
+
+async def test_records_that_were_forgotten_are_counted(
+    monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
+) -> None:
+    monkeypatch.setattr("consensus.apply.draft.REMEMBERED", 10)
+    site = await found()
+    await site.note(1)
+    await site.lead()
+    await site.note(13)
+    assert (await site.lead(), site.delivery.dropped) == ([1, *range(5, 15)], 3)
+
+
+async def test_nothing_is_sent_while_the_position_cannot_be_stored(autojump_clock: MockClock) -> None:
+    site = await found(3)
+    await site.note(1)
+    assert await site.lead() == []
