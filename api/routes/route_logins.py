@@ -27,7 +27,7 @@ class RouteLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
     ticket: Annotated[str, Meta(max_length=10_000)]
 
 
-class RouteLoginAnswer(Struct, frozen=True, kw_only=True):
+class AppLoginAnswer(Struct, frozen=True, kw_only=True):
     """The way back to the app.
 
     Attributes:
@@ -70,7 +70,7 @@ async def create_route_login(call: Call) -> Response:
         now_s=call.now_s,
         random=secrets.token_hex(16),
     )
-    return Response(RouteLoginAnswer(url=url))
+    return Response(AppLoginAnswer(url=url))
 
 
 ROUTES = (
@@ -80,7 +80,7 @@ ROUTES = (
         access=Access.SELF,
         handler=create_route_login,
         body=RouteLoginBody,
-        answer=RouteLoginAnswer,
+        answer=AppLoginAnswer,
         batchable=False,
         replicated=False,
     ),

@@ -48,9 +48,9 @@ class AsyncAccessMethods(AsyncOperations):
         """Sign tokens with a new key from now on."""
         return typed(await self.post("/auth/rotate-keys"), models.Done)
 
-    async def create_route_login(self, ticket: str) -> models.RouteLogin:
+    async def create_route_login(self, ticket: str) -> models.AppLogin:
         """Log in to an app whose route has `login`. The session there ends with the token of this request."""
-        return typed(await self.post("/auth/route-logins", {"ticket": ticket}), models.RouteLogin)
+        return typed(await self.post("/auth/route-logins", {"ticket": ticket}), models.AppLogin)
 
     async def users(self, **query: Scalar) -> Page[models.User]:
         """List the users."""

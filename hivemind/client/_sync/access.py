@@ -48,9 +48,9 @@ class SyncAccessMethods(SyncOperations):
         """Sign tokens with a new key from now on."""
         return typed(self.post("/auth/rotate-keys"), models.Done)
 
-    def create_route_login(self, ticket: str) -> models.RouteLogin:
+    def create_route_login(self, ticket: str) -> models.AppLogin:
         """Log in to an app whose route has `login`. The session there ends with the token of this request."""
-        return typed(self.post("/auth/route-logins", {"ticket": ticket}), models.RouteLogin)
+        return typed(self.post("/auth/route-logins", {"ticket": ticket}), models.AppLogin)
 
     def users(self, **query: Scalar) -> Page[models.User]:
         """List the users."""

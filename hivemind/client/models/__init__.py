@@ -89,7 +89,6 @@ from hivemind.client.models.apps import (
     ReplicaContainer,
     Resources,
     Revision,
-    RouteLogin,
     Scaled,
     ScoreParts,
     Severities,
@@ -179,6 +178,7 @@ from hivemind.client.models.join_tokens import (
     RotatedJoinToken,
 )
 from hivemind.client.models.logins import (
+    AppLogin,
     LoginProvider,
     SignOnChoice,
     SignOnChoices,
@@ -306,6 +306,7 @@ __all__ = [
     "App",
     "AppContainer",
     "AppDetail",
+    "AppLogin",
     "AppRequest",
     "AppRequests",
     "AuditRecord",
@@ -445,7 +446,6 @@ __all__ = [
     "Revision",
     "Role",
     "RotatedJoinToken",
-    "RouteLogin",
     "Run",
     "RunContainer",
     "RunDetail",

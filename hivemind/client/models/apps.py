@@ -68,20 +68,6 @@ class Autoscale(Struct, frozen=True, kw_only=True):
     last: Autoscaled | None = None
 
 
-class RouteLogin(Struct, frozen=True, kw_only=True):
-    """The login that clients of a route must pass.
-
-    Attributes:
-        groups: the groups of the cluster whose members have access. They log in at the domain in `domains.api`.
-        forward: another server that decides instead of the cluster's login.
-        url: the address that the browser asked for, with a code that only this browser can use, within a minute.
-    """
-
-    groups: list[str] = field(default_factory=list)
-    forward: dict[str, Any] | None = None
-    url: str
-
-
 class Deployed(Struct, frozen=True, kw_only=True):
     """The result of a deploy.
 

@@ -8,6 +8,16 @@ from typing import Any
 from msgspec import Struct, field
 
 
+class AppLogin(Struct, frozen=True, kw_only=True):
+    """The way back to the app.
+
+    Attributes:
+        url: the address that the browser asked for, with a code that only this browser can use, within a minute.
+    """
+
+    url: str
+
+
 class LoginProvider(Struct, frozen=True, kw_only=True):
     """An OpenID Connect provider. Its redirect URI is ``DASHBOARD_URL/sso/NAME``.
 

@@ -9,11 +9,11 @@ import (
 )
 
 // CreateRouteLogin logs in to an app whose route has login. The session there ends with the token of this request.
-func (c *Client) CreateRouteLogin(ctx context.Context, ticket string) (*types.RouteLogin, error) {
+func (c *Client) CreateRouteLogin(ctx context.Context, ticket string) (*types.AppLogin, error) {
 	body := struct {
 		Ticket string `json:"ticket"`
 	}{ticket}
-	return one[types.RouteLogin](ctx, c, post, "/auth/route-logins", body)
+	return one[types.AppLogin](ctx, c, post, "/auth/route-logins", body)
 }
 
 // LoginProviders lists the login providers.

@@ -669,8 +669,6 @@ type RouteLogin struct {
 	Groups []string `json:"groups,omitempty"`
 	// Forward: another server that decides instead of the cluster's login.
 	Forward *ForwardAuth `json:"forward,omitempty"`
-	// URL: the address that the browser asked for, with a code that only this browser can use, within a minute.
-	URL string `json:"url,omitempty"`
 
 	rest string // of a newer server
 }

@@ -2,6 +2,12 @@
 
 package types
 
+// AppLogin is the way back to the app.
+type AppLogin struct {
+	// URL: the address that the browser asked for, with a code that only this browser can use, within a minute.
+	URL string `json:"url"`
+}
+
 // LoginProvider is an OpenID Connect provider. Its redirect URI is DASHBOARD_URL/sso/NAME.
 type LoginProvider struct {
 	Name string `json:"name,omitempty"`
