@@ -38,7 +38,7 @@ def test_a_preview_follows_its_request_and_gets_nothing_of_production(gitea, clu
     repository = gitea.create_repository("shop")
     repository.push("Begin", {"compose.yaml": _COMPOSE, "Dockerfile": _DOCKERFILE, "word": "one"})
     with cluster.client(1) as client:
-        site = Site(client, repository)
+        site = Site(cluster, client, repository)
         site.ask("PUT", "/config/domains.acme_directory", {"value": "cluster"})
         for name, value in {"token": gitea.create_token("shop"), "word": "real", "staging": "MODE=staging"}.items():
             site.ask("POST", "/security/secrets/create", {"name": name, "namespace": "shop", "value": value})
