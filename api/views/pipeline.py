@@ -64,13 +64,13 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
     webhook_secret: str | None
     status_config: CommitStatus | None
     repository_secret: str | None
-    host_key_fingerprints: list[str]
     poll_interval: Duration | None
     trigger_config: PipelineTriggers
     steps: list[PipelineStep]
     cache_config: PipelineCache
     run_config: PipelineRuns
     stack_config: PipelineStack | None = None
+    host_key_fingerprints: list[str] = []
 
 
 def last_runs(state: State) -> dict[str, PipelineRun]:

@@ -9,6 +9,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from consensus.log.features import DEPLOY_KEYS
 from consensus.model.ssh import compute_fingerprint
+from hivemind.client.answers import typed
+from hivemind.client.models import PipelineDetail
 from runtime.pipelines.deploy_keys import generate_key_pair
 from tests.api.conftest import World
 
@@ -45,6 +47,8 @@ async def test_a_pipeline_shows_its_host_key_and_can_be_written_back(admin: Any)
     shown = await admin.get("/cicd/pipelines/web")
     assert shown["host_key_fingerprints"] == [compute_fingerprint(host_key)]
     assert (await admin.send("PUT", "/cicd/pipelines/web", shown))[0] == 200
+    del shown["host_key_fingerprints"]
+    assert typed(shown, PipelineDetail).host_key_fingerprints == [], "older nodes answer without it"
 
 
 @pytest.mark.parametrize("level", [DEPLOY_KEYS - 1])

@@ -134,6 +134,15 @@ def test_secrets_are_replaced_without_being_shown(open_page: Any) -> None:
     expect(page.locator("pre")).to_have_text("<b>hello</b>")
 
 
+def test_a_new_deploy_key_shows_its_public_half(open_page: Any) -> None:
+    page = open_page("secrets")
+    page.get_by_role("button", name="New deploy key").click()
+    page.get_by_role("dialog").get_by_label("Name", exact=True).fill("site-key")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog", name="Public key").locator("code.value")).to_contain_text("ssh-ed25519 ")
+    assert "PRIVATE KEY" not in page.content()
+
+
 def test_users_keys_and_tenants(open_page: Any) -> None:
     page = open_page("users")
     act(page, "New user", {"User name": "otto", "Password": "otto-password"})

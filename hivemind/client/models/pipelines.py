@@ -66,13 +66,13 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
     webhook_secret: str | None
     status_config: dict[str, Any] | None
     repository_secret: str | None
-    host_key_fingerprints: list[str]
     poll_interval: str | int | float | None
     trigger_config: dict[str, Any]
     steps: list[dict[str, Any]]
     cache_config: dict[str, Any]
     run_config: dict[str, Any]
     stack_config: dict[str, Any] | None = None
+    host_key_fingerprints: list[str] = field(default_factory=list)
 
 
 class Trigger(Struct, frozen=True, kw_only=True):

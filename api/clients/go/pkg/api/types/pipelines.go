@@ -265,8 +265,6 @@ type PipelineDetail struct {
 	StatusConfig *CommitStatus `json:"status_config"`
 	// RepositorySecret: the name of the secret with the login for the repository.
 	RepositorySecret string `json:"repository_secret"`
-	// HostKeyFingerprints: of the keys that the SSH server may have; empty before the first connection.
-	HostKeyFingerprints []string `json:"host_key_fingerprints"`
 	// PollInterval: how often the cluster looks for a new commit or tag; null for never.
 	PollInterval Quantity `json:"poll_interval"`
 	// TriggerConfig: what begins a run.
@@ -279,6 +277,8 @@ type PipelineDetail struct {
 	RunConfig PipelineRuns `json:"run_config"`
 	// StackConfig: the files of the stack that it deploys; null for the pipeline of an app.
 	StackConfig *PipelineStack `json:"stack_config"`
+	// HostKeyFingerprints: of the keys that the SSH server may have; empty before the first connection.
+	HostKeyFingerprints []string `json:"host_key_fingerprints"`
 }
 
 // Trigger is the id of a new run.
