@@ -90,12 +90,14 @@ class Push(Struct, frozen=True):
     Attributes:
         paths: the changed files; None if they are not known.
         may_be_forced: whether the branch may have lost commits. `paths` lacks the files of those.
+        before: the commit that the branch had; "" if it is not known.
     """
 
     branch: str
     commit: Commit
     paths: list[str] | None = None
     may_be_forced: bool = False
+    before: str = ""
 
     def may_drop_files(self, spec: PipelineSpec) -> bool:
         """Return whether it may concern the pipeline's paths although its own commits do not."""
@@ -171,4 +173,5 @@ def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
     about = Commit(commit_id, commit.message.partition("\n")[0][:200], commit.author.name[:200], tag=tag)
     if tag:
         return Push("", about)
-    return Push(payload.ref.removeprefix(_BRANCH), about, payload.list_changed_paths(), payload.forced is None)
+    before = payload.before if is_commit_id(payload.before) else ""
+    return Push(payload.ref.removeprefix(_BRANCH), about, payload.list_changed_paths(), payload.forced is None, before)

@@ -43,7 +43,7 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
-from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS
+from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
@@ -326,7 +326,8 @@ async def receive_push(call: Call) -> Response:
     reason = await trio.to_thread.run_sync(push.find_obstacle, pipeline.spec)
     if reason and await _may_ignore(call, pipeline, push):
         return Response(PushAnswer(None, f"Ignored: {reason}"), status=202)
-    command = PushToPipeline(name=pipeline.name, delivery=push_hooks.get_delivery_id(call.headers), commit=push.commit)
+    before = push.before if call.state.feature_level >= ORDERED_PUSHES else None
+    command = PushToPipeline(pipeline.name, push_hooks.get_delivery_id(call.headers), push.commit, before)
     outcome = (await call.deps.proposer.propose(command)).outcome
     if isinstance(outcome, Refusal):
         raise translate_refusal(outcome)

@@ -63,6 +63,11 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     if refusal is not None:
         return refusal
     draft.put(row)
+    if row.owner != known.owner:
+        # Their commits may be from a branch or a repository of the earlier owner's choice.
+        for run in runs_of(draft.state, row.name):
+            if run.status is RunState.PENDING and run.commit is not None:
+                end_as(draft, run, RunState.CANCELED, "the stack got another owner before this run began")
     _update_previews(draft, row)
     return Done()
 
@@ -147,15 +152,32 @@ def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
         return not_found("pipeline", command.name)
     if command.delivery and command.delivery in pipeline.deliveries:
         return Done()
+    commit = _choose_commit(draft.state, pipeline, command)
     for run in runs_of(draft.state, pipeline.name):
         if run.status is RunState.PENDING and _replaces(command.commit, run):
             end_as(draft, run, RunState.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
-    outcome = begin(draft, pipeline, "push", command.commit)
+    outcome = begin(draft, pipeline, "push", commit)
     if isinstance(outcome, RunStarted):
         pipeline = draft.state.pipelines[pipeline.name]
         deliveries = [*pipeline.deliveries, command.delivery][-DELIVERIES:] if command.delivery else pipeline.deliveries
-        draft.put(replace(pipeline, deliveries=deliveries, newest=command.commit.tag or command.commit.hash))
+        newest = pipeline.newest if commit is None else commit.tag or commit.hash
+        draft.put(replace(pipeline, deliveries=deliveries, newest=newest))
     return outcome
+
+
+def _choose_commit(state: State, pipeline: Pipeline, command: PushToPipeline) -> Commit | None:
+    """Return the commit for the run of a push; None for the head that the branch has when the run begins."""
+    pushed = command.commit
+    if command.before is None:
+        return pushed
+    if pipeline.spec.stack_config is not None:
+        # The run has the owner's rights. Others can get the webhook's secret, and name the commit of a fork.
+        return Commit(tag=pushed.tag) if pushed.tag else None
+    if not command.before:
+        return pushed
+    # Deliveries have no order. Only a push that continues the newest commit is known not to be late.
+    is_head_awaited = any(run.commit is None and not run.status.ended for run in runs_of(state, pipeline.name))
+    return pushed if pipeline.newest in ("", command.before, pushed.hash) and not is_head_awaited else None
 
 
 def _replaces(pushed: Commit, run: PipelineRun) -> bool:

@@ -69,12 +69,17 @@ class SetPipelineHook(Command, frozen=True):
     hook: str
 
 
-class PushToPipeline(Command, frozen=True):
-    """Begins a run for a new commit. A second command with the same `delivery` has no effect."""
+class PushToPipeline(Command, frozen=True, omit_defaults=True):
+    """Begins a run for a new commit. A second command with the same `delivery` has no effect.
+
+    Attributes:
+        before: the commit that a webhook says the branch had; "" if it does not say. None if `commit` needs no check.
+    """
 
     name: str
     delivery: str
     commit: Commit
+    before: str | None = None
 
 
 class CancelPipelineRun(Command, frozen=True):

@@ -216,6 +216,8 @@ UNIDENTIFIED_ARCHIVES = 4
 """From this level on, scans record the Java archives that they could not identify."""
 CERTIFICATE_DIRECTORIES = 4
 """From this level on, certificates record their ACME server, and only new values of settings end their pauses."""
+ORDERED_PUSHES = 4
+"""From this level on, a webhook that arrives out of order begins a run with the head of the branch."""
 GIT_STACKS = 4
 """From this level on, a pipeline can deploy a stack."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
@@ -435,6 +437,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Pipeline, "preview_of"): 4,
     (Pipeline, "deployed"): GIT_STACKS,
     (UpdatePipeline, "owner"): 4,
+    (PushToPipeline, "before"): ORDERED_PUSHES,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,
     (AuditNote, "key_id"): 4,

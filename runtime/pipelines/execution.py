@@ -100,6 +100,10 @@ class Execution:
         known = self._run.commit
         if known is None and spec.trigger_config.tags:
             known = await repository.newest(spec, self._folder)
+        elif known is None and self._run.reason == "push":
+            # Reported before the checkout, so that the commit gets a status also if that fails.
+            known = await repository.newest(spec, self._folder)
+            await progress.begin(CLONE, commit=known)
         place = f"tag {known.tag}" if known is not None and known.tag else f"branch {spec.branch}"
         await progress.line(f"{spec.repository_url}, {place}")
         extras = Extras(submodules=spec.build_config.submodules, lfs=spec.build_config.lfs)
