@@ -38,6 +38,7 @@ alerts.py            alerts; alert_receivers.py: who hears of them; silences.py:
 auth.py              logins, API keys, and the key that signs tokens
 single_sign_on.py    logins at OpenID Connect providers; login_providers.py: these providers
 route_logins.py      the codes with which users enter apps that have a login
+second_factors.py    the second factors of users; second_factor_checks.py: checks of their codes
 users.py             users; groups.py: groups; roles.py: custom roles
 audit.py             the audit log
 observability.py     exports to other systems; prometheus.py: what Prometheus finds here

@@ -34,6 +34,7 @@ service.py         services
 setting.py         settings of the whole cluster
 task.py            tasks: the leader's decisions, and the reports of agents
 tenant.py          tenants
+second_factor.py   the second factors of users
 user.py            users and their credentials
 volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
 """

@@ -58,6 +58,7 @@ cluster.py           the cluster's identity and secrets; setting.py: its setting
 upgrade.py           when the cluster has reached a feature level
 namespace.py         namespaces; tenant.py: the tenants that they belong to
 user.py              users, API keys and revoked tokens; access.py: roles and groups
+second_factor.py     the second factors of users
 login_provider.py    OpenID Connect providers, and their users
 audit.py             the audit log; origin.py: the user's request that led to a command
 alert.py             alerts; alert_receiver.py: who hears of them

@@ -29,6 +29,7 @@ pipeline_turns.py   which runs of pipelines have to wait for others of their ten
 previews.py         what is due for the previews of pull requests
 progress.py         the progress of a deployment
 provider_users.py   the users who log in at an OpenID Connect provider
+second_factors.py   who has a second factor, and who must set one up
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one
 sealed.py           where the replicated state has values that the member key seals
 stop_order.py       the order in which apps that are stopped or deleted together end

@@ -8,5 +8,6 @@ namespace.py  ``hivemind namespace …``
 role.py       ``hivemind role …``
 single_sign_on.py  ``hivemind login --sso``
 tenant.py     ``hivemind tenant …``
+totp.py       ``hivemind totp …``
 user.py       ``hivemind user …``
 """
