@@ -71,12 +71,22 @@ class _MergeRequest(Struct, frozen=True):
     last_commit: _Commit | None = None
 
 
+class _GitHubEvent(Struct, frozen=True):
+    pull_request: _PullRequest
+
+
+class _GitLabEvent(Struct, frozen=True):
+    object_attributes: _MergeRequest
+
+
 class _Payload(Struct, frozen=True):
-    """Events about comments and reviews have the request, too, but perhaps with an earlier commit."""
+    """What tells the kinds of events apart.
+
+    Events about comments and reviews have the request, too, but perhaps with an earlier commit.
+    """
 
     object_kind: str = ""
-    object_attributes: msgspec.Raw = msgspec.Raw(b"null")
-    pull_request: msgspec.Raw = msgspec.Raw(b"null")
+    pull_request: object = None
     comment: object = None
     review: object = None
     thread: object = None
@@ -84,23 +94,26 @@ class _Payload(Struct, frozen=True):
 
 def parse_pull_request(headers: Mapping[str, str], body: bytes) -> PullRequest | None:
     """Return the request that an event is about; None for any other event. Raises ValueError."""
-    payload = msgspec.json.decode(unwrap_form(headers, body), type=_Payload)
+    body = unwrap_form(headers, body)
+    payload = msgspec.json.decode(body, type=_Payload)
     if payload.object_kind == "merge_request":
-        request = _read_gitlab(msgspec.json.decode(payload.object_attributes, type=_MergeRequest))
-    elif bytes(payload.pull_request) == b"null" or payload.comment or payload.review or payload.thread:
+        request = _read_gitlab(msgspec.json.decode(body, type=_GitLabEvent).object_attributes)
+    elif payload.pull_request is None or payload.comment or payload.review or payload.thread:
         return None
     else:
-        request = _read_github(msgspec.json.decode(payload.pull_request, type=_PullRequest))
+        request = _read_github(msgspec.json.decode(body, type=_GitHubEvent).pull_request)
     # The end of a request counts also if its branch is gone.
     if request is None or (request.state == "open" and not request.commit):
         return None
     if request.commit and not is_commit_id(request.commit):
-        raise ValueError(f"expected the id of the request's commit, got {request.commit[:80]!r}")
+        field = "last_commit.id" if payload.object_kind == "merge_request" else "head.sha"
+        raise ValueError(f"{field}: expected the id of a commit, got {request.commit[:80]!r}")
     return request
 
 
 def _read_github(given: _PullRequest) -> PullRequest:
     head, base = given.head, given.base
+    times = {"updated_at": given.updated_at, "closed_at": given.closed_at, "merged_at": given.merged_at}
     return PullRequest(
         number=given.number,
         state="merged" if given.merged_at else given.state,
@@ -109,7 +122,7 @@ def _read_github(given: _PullRequest) -> PullRequest:
         target=base.ref[:_LONGEST_BRANCH],
         commit=head.sha,
         is_fork=head.repo is None or head.repo != base.repo or head.label == "",
-        changed_at_s=max(_parse_time(text) for text in (given.updated_at, given.closed_at, given.merged_at) if text),
+        changed_at_s=max(_parse_time(field, text) for field, text in times.items() if text is not None),
     )
 
 
@@ -124,16 +137,16 @@ def _read_gitlab(given: _MergeRequest) -> PullRequest | None:
         target=given.target_branch[:_LONGEST_BRANCH],
         commit="" if given.last_commit is None else given.last_commit.id,
         is_fork=given.source_project_id != given.target_project_id,
-        changed_at_s=_parse_time(given.updated_at),
+        changed_at_s=_parse_time("updated_at", given.updated_at),
     )
 
 
-def _parse_time(text: str) -> float:
+def _parse_time(field: str, text: str) -> float:
     """Return the Unix time of RFC 3339, or of GitLab's ``2025-01-02 03:04:05 UTC``. Raises ValueError."""
     try:
         moment = datetime.fromisoformat(text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-"))
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None:
-        raise ValueError(f"updated_at: expected a time with its zone, got {text[:80]!r}")
+        raise ValueError(f"{field}: expected a time with its zone, got {text[:80]!r}")
     return moment.timestamp()

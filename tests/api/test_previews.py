@@ -370,9 +370,19 @@ def test_the_events_of_gitlab_are_read(time, state, source):
     assert (request.state, request.is_fork) == (state.replace("opened", "open"), source != 1)
 
 
-@pytest.mark.parametrize("event", [github(commit="--upload-pack=x"), github(0), github(updated_at="2025-01-02"), []])
-def test_a_broken_event_is_refused(event):
-    with pytest.raises(ValueError, match="xpected"):
+@pytest.mark.parametrize(
+    ("event", "field"),
+    [
+        (github(commit="--upload-pack=x"), "head.sha"),
+        (github(0), "pull_request.number"),
+        (github(updated_at=""), "updated_at"),
+        (github(closed_at="2025-01-02"), "closed_at"),
+        ({"pull_request": {}}, "pull_request"),
+        ({"object_kind": "merge_request"}, "object_attributes"),
+    ],
+)
+def test_a_broken_event_is_refused_by_its_field(event, field):
+    with pytest.raises(ValueError, match=field):
         parse_pull_request({}, json.dumps(event).encode())
 
 
