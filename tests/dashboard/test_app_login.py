@@ -62,6 +62,12 @@ def test_members_get_in_at_any_node_until_they_lose_the_group_or_log_out(tmp_pat
             set_members("ann")
             wait_status(page, 200)
 
+            admin.post("/api/auth/rotate-keys").raise_for_status()
+            wait_status(page, 401)
+            page.reload()
+            page.wait_for_url(f"{WIKI}?a=1#part")
+            wait_status(page, 200)
+
             other = context.new_page()
             load(other, f"{HIVE}enter")
             other.get_by_role("button", name="Log out").click()
