@@ -45,6 +45,7 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
     commands: list[_Decision] = []
     due_s = _NEVER
     busy = Counter(run.node_id for run in state.pipeline_runs.values() if not run.status.ended and run.node_id)
+    previewing = {run.node_id for run in _current(state) if run.node_id and _is_preview(state, run)}
     turns = Turns(state)
     for run in _current(state):
         with contained(f"pipeline {run.pipeline}"):
@@ -61,9 +62,10 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
                     reason = f"{MOST_ATTEMPTS} nodes were lost during this run, the last one was {run.node_id}"
                     commands.append(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))
                     continue
-                node_id = _place(state, run, busy) if turns.may_begin(run) else ""
+                node_id = _place(state, run, busy, previewing) if turns.may_begin(run) else ""
                 if node_id:
                     busy[node_id] += 1
+                    previewing |= {node_id} if _is_preview(state, run) else set()
                     turns.take(run)
                     commands.append(AssignPipelineRun(run_id=run.id, node_id=node_id))
                 elif reason := obstacle(state, run.namespace):
@@ -111,10 +113,19 @@ def _is_lost(state: State, node_id: str) -> bool:
     return node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT)
 
 
-def _place(state: State, run: PipelineRun, busy: Counter[str]) -> str:
-    """The node with the pipeline's cache, or else that with the fewest runs; "" if none has time."""
+def _is_preview(state: State, run: PipelineRun) -> bool:
+    pipeline = state.pipelines.get(run.pipeline)
+    return pipeline is not None and pipeline.preview_of is not None
+
+
+def _place(state: State, run: PipelineRun, busy: Counter[str], previewing: set[str]) -> str:
+    """The node with the pipeline's cache, or else that with the fewest runs; "" if none has time.
+
+    `previewing` are the nodes with the run of a preview. They get no second one, so that production need not wait.
+    """
+    closed = previewing if _is_preview(state, run) else set()
     builders = choose_builders(docker_nodes(state, run.namespace))
-    able = [node.id for node in builders if busy[node.id] < RUNS_PER_NODE]
+    able = [node.id for node in builders if busy[node.id] < RUNS_PER_NODE and node.id not in closed]
     with_cache = ""
     if state.pipelines[run.pipeline].spec.cache_config.paths:
         with_cache = next((each.node_id for each in reversed(runs_of(state, run.pipeline)) if each.node_id), "")

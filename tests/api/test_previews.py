@@ -18,7 +18,7 @@ from consensus.model.preview import REMEMBERED_S, name_preview
 from consensus.outcomes import Refusal
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
-from hivemind.orchestrator import previews
+from hivemind.orchestrator import pipelines, previews
 from runtime.pipelines.notice import commit_status
 from tests.api.conftest import NOW_S
 
@@ -332,6 +332,30 @@ async def test_a_member_of_a_tenant_cannot_turn_previews_on(shop, make_client):
     vera = make_client(shop.world, await shop.world.login("vera"))
     status, error = await vera.send("PUT", PIPELINE, shop.describe(SETTINGS))
     assert (status, error["message"].startswith("stack_config.previews: ")) == (403, True)
+
+
+async def test_a_member_of_a_tenant_gets_no_webhook_secret_with_which_to_start_previews(shop, make_client):
+    await shop.must("POST", "/tenants", {"name": "red", "namespaces": ["shop"], "owner_id": "vera"})
+    vera = make_client(shop.world, await shop.world.login("vera"))
+    assert (await vera.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] == 403
+    await shop.must("PUT", PIPELINE, shop.describe(None))
+    assert (await vera.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] == 201
+
+
+async def test_previews_leave_room_for_the_runs_of_production(shop, world):
+    """A request whose app never becomes healthy keeps its node for ten minutes."""
+    for number in range(1, 5):
+        await shop.send(github(number))
+
+    async def assign():
+        for command in pipelines.plan(shop.state, world.clock())[0]:
+            await world.propose(command)
+        return [run.namespace for run in shop.state.pipeline_runs.values() if run.status is RunState.RUNNING]
+
+    await assign()
+    assert await assign()
+    await shop.must("POST", "/cicd/pipelines/shop/trigger?namespace=shop")
+    assert "shop" in await assign()
 
 
 async def test_a_viewer_cannot_end_a_preview(shop, make_client):

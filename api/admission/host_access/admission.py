@@ -216,14 +216,25 @@ def _update_pipeline(state: State, author: Author, command: commands.UpdatePipel
         _authorise_pipeline(state, author, replace(known, spec=command.spec))
 
 
-def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
-    authorise_values(state, author, pipeline.namespace, pipeline.spec)
+def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipelineHook) -> None:
+    """Whoever has the webhook's secret can start previews of any commit."""
+    known = state.pipelines.get(command.name)
+    if known is not None and author.reach.holds(known.namespace):
+        _authorise_previews(author, known)
+
+
+def _authorise_previews(author: Author, pipeline: Pipeline) -> None:
     stack = pipeline.spec.stack_config
     if stack is not None and stack.previews is not None and not author.reach.everywhere:
         raise PermissionDenied(
             "stack_config.previews: each preview gets a new namespace with a quota of its own, so this needs the"
             " permission to deploy in all namespaces, which role operator has"
         )
+
+
+def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
+    authorise_values(state, author, pipeline.namespace, pipeline.spec)
+    _authorise_previews(author, pipeline)
     app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
         authorise_control(state, author, app.spec, "deployment_config")
@@ -295,6 +306,7 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.UpdateConfigFile: _update_config_file,
     commands.CreatePipeline: _create_pipeline,
     commands.UpdatePipeline: _update_pipeline,
+    commands.SetPipelineHook: _set_pipeline_hook,
     commands.CreateVolume: _create_volume,
     commands.CreateBackupSchedule: _write_schedule,
     commands.UpdateBackupSchedule: _write_schedule,
