@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from api.admission.host_access.programs import CHANGE_NODES, PERMISSION, Author
 from api.auth.identity import Identity
-from api.auth.run_identity import find_owner_identity
+from api.auth.run_identity import TAKE_OVER, find_owner_identity
 from api.http.errors import AuthenticationFailed, PermissionDenied
 from consensus import commands
+from consensus.apply.pipeline_run import runs_of
 from consensus.model.namespace import short
+from consensus.model.pipeline_stack import PipelineOwner
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
@@ -62,6 +64,33 @@ def admit_from_run(state: State, identity: Identity, command: commands.AnyComman
     for policy in touched:
         if policy is not None and policy.namespace != identity.run.namespace:
             raise PermissionDenied(f"network policy {policy.name!r} is not of namespace {identity.run.namespace!r}")
+
+
+def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> None:
+    """Raise PermissionDenied if `command` deploys, with another's rights, a commit from before they saved the stack.
+
+    It may be from a branch that an earlier owner has named.
+    """
+    match command:
+        case commands.RollBackPipeline():
+            pipeline, commit = state.pipelines.get(command.name), command.commit
+        case commands.RerunPipeline() if (run := state.pipeline_runs.get(command.run_id)) and run.commit:
+            pipeline, commit = state.pipelines[run.pipeline], run.commit
+        case _:
+            return
+    if pipeline is None or pipeline.owner is None or author.may_change_nodes:
+        return
+    is_owner = pipeline.owner == PipelineOwner(user_id=author.identity.user_id, key_id=author.identity.key_id or "")
+    if is_owner or not author.reach.holds(pipeline.namespace):
+        return
+    chosen = [(each.commit, each.created_at_s) for each in runs_of(state, pipeline.name)]
+    if pipeline.deployed is not None:
+        chosen.append((pipeline.deployed.commit, pipeline.deployed.at_s))
+    if not any(each == commit and at_s >= pipeline.updated_at_s for each, at_s in chosen):
+        raise PermissionDenied(
+            "this commit is from before the last change of the settings or the webhook of stack"
+            f" {pipeline.namespace!r}, so only its owner or an admin can deploy it again; {TAKE_OVER}"
+        )
 
 
 def admit_variables(state: State, author: Author, command: commands.AnyCommand, now_s: float) -> None:

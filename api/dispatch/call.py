@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.admission import image_checks
 from api.admission.host_access.admission import admit
 from api.admission.host_access.programs import Author
-from api.admission.runs import admit_from_run, admit_variables
+from api.admission.runs import admit_commit, admit_from_run, admit_variables
 from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity
 from api.auth.journal import Journal
@@ -286,6 +286,7 @@ class Call:
         """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
         admit(self.state, self.author, command)
         admit_from_run(self.state, self.identity, command)
+        admit_commit(self.state, self.author, command)
         admit_variables(self.state, self.author, command, self.now_s)
         return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 

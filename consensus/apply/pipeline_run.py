@@ -26,7 +26,6 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access, is_delegated
-from consensus.model.namespace import in_command
 from consensus.model.node import Node, NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import (
@@ -335,12 +334,4 @@ def rerun(draft: Draft, command: RerunPipeline) -> AnyOutcome:
         return not_found("run", command.run_id)
     if not run.status.ended:
         return conflict(f"run {run.id!r} has not ended yet: it is {run.status}")
-    pipeline = draft.state.pipelines[run.pipeline]
-    is_unproven = run.commit is not None and run.status is not RunState.SUCCESS
-    if pipeline.spec.stack_config is not None and is_unproven and run.created_at_s < pipeline.updated_at_s:
-        # Its commit may be from a branch of an earlier owner's choice, and have failed for lack of their rights.
-        return conflict(
-            f"run {run.id!r} has not succeeded, and the stack's settings or webhook have changed since;"
-            f" `hivemind pipeline trigger {in_command(pipeline.name, pipeline.namespace)}` deploys the newest commit"
-        )
-    return begin(draft, pipeline, "rerun", run.commit)
+    return begin(draft, draft.state.pipelines[run.pipeline], "rerun", run.commit)

@@ -126,4 +126,8 @@ async def test_commits_of_an_earlier_owners_choice_do_not_get_the_rights_of_the_
     assert world.fsm.state.pipeline_runs[waiting.id].status is RunState.CANCELED
     await execute(world, "c", failure="deploy: the registry is away")
     own = list_runs(world)[-1]
-    assert [await rerun(run) for run in (refused, waiting, good, own)] == [409, 409, 200, 200]
+    # A commit that has succeeded may have other files in the folder that the admin has named.
+    assert (await olga.send("POST", "/stacks/shop/rollback", {"commit": A}))[0] == 403
+    assert [await rerun(run) for run in (refused, waiting, good, own)] == [403, 403, 403, 200]
+    assert (await admin.send("POST", "/stacks/shop/rollback", {"commit": A}))[0] == 200
+    assert await rerun(good) == 200, "the owner has chosen that commit now"
