@@ -267,7 +267,7 @@ class ProxyDriver:
             changed |= overlay != self._overlay
         # Policies name other containers, whose addresses may differ.
         changed |= bool(state.network_policies) and differ("tasks")
-        changed |= self._has_logins and differ("users", "groups", "revoked_tokens", "cluster")
+        changed |= self._has_logins and differ("users", "groups", "revoked_tokens", "second_factors", "cluster")
         return changed or differ("network_policies", "secrets", "certificates", "settings", "tenants", "addresses")
 
     def _forget(self) -> None:

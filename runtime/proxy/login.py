@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from consensus.model.http_route import HttpRoute
+from consensus.queries.second_factors import must_enrol
 from consensus.store.state import State
 from runtime.proxy.encoding import bare_name, literal, quoted
 from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject
@@ -62,14 +63,14 @@ NO_LOGINS = Logins(problem="this node has no key for logins")
 
 
 def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, domain: str) -> Logins:
-    """Collect what the logins of `routes` need from `state`."""
-    users = state.users
+    """Collect what the logins of `routes` need from `state`. Users who lack a required second factor are left out."""
+    subjects = {user.id: make_subject(user) for user in state.users.values() if not must_enrol(state, user)}
     groups = {name for route in routes for name in route.login_groups if name in state.groups}
     return Logins(
         key=key,
         domain=domain,
         members={
-            name: frozenset(make_subject(users[each]) for each in state.groups[name].members if each in users)
+            name: frozenset(subjects[each] for each in state.groups[name].members if each in subjects)
             for name in groups
         },
         revoked=frozenset(state.revoked_tokens),

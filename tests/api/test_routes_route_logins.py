@@ -5,10 +5,12 @@ import base64
 import msgspec
 import pytest
 
-from consensus.commands import DeployApp
+from consensus.commands import ChangeSettings, DeployApp
 from consensus.log.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
+from consensus.model.route_login import RouteLogin
+from runtime.proxy.login import collect_logins
 from runtime.proxy.login_tokens import derive_key, identify_route, make_subject, sign
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_delegation import make_key
@@ -57,6 +59,17 @@ async def test_other_users_and_api_keys_get_none(world, admin, vera):
     assert (status, error["message"]) == (403, "admin is in no group that has access to www.wiki.test/admin")
     key, _ = await make_key(world, vera, "key")
     assert (await key.send("POST", PATH, make_ticket(world)))[0] == 403
+
+
+async def test_a_user_who_lacks_a_required_second_factor_gets_no_code_and_loses_the_session(world, vera):
+    def find_members(state):
+        route = HttpRoute(domain="wiki.test", login=RouteLogin(groups=("staff",)))
+        return collect_logins(state, [route], key=b"", domain="hive.test").members["staff"]
+
+    assert len(find_members(world.deps.replica.state)) == 1
+    await world.propose(ChangeSettings(values={"auth.require_totp": True}))
+    assert not find_members(world.deps.replica.state)
+    assert (await vera.send("POST", PATH, make_ticket(world)))[0] == 403
 
 
 async def test_only_a_present_ticket_of_a_route_with_a_login_leads_anywhere(world, vera):
