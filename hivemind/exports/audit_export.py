@@ -7,6 +7,8 @@ again; the lines then have the same ids.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 import msgspec
 import structlog
 import trio
@@ -21,7 +23,6 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
-from hivemind.orchestrator.raft_view import RaftView
 from runtime.container_access import LogLine
 
 log = structlog.get_logger()
@@ -31,15 +32,17 @@ GATHER_S = 1.0
 """The shortest time between two batches that are not full: each costs an entry of the cluster's log."""
 _ORIGIN = LogOrigin(node="cluster", container="hivemind-audit", id="hivemind-audit", level="info")
 """The same at every leader, so that targets recognise a repeated line."""
+WhileLeading = Callable[[Callable[[int], Awaitable[None]]], Awaitable[None]]
+"""Runs its argument in each term in which this node leads, after the replica has caught up."""
 
 
 class AuditExport:
-    """Sends the records that the target lacks. `raft` says while this node must do that."""
+    """Sends the records that the target lacks."""
 
-    def __init__(self, fsm: StateMachine, proposer: Proposer, raft: RaftView) -> None:
+    def __init__(self, fsm: StateMachine, proposer: Proposer, while_leading: WhileLeading) -> None:
         self._fsm = fsm
         self._proposer = proposer
-        self.raft = raft
+        self.while_leading = while_leading
 
     async def send(self, courier: Courier, delivery: Delivery, begin_s: float) -> None:
         """Send the records from `begin_s` (Unix time) on, until cancelled."""

@@ -31,7 +31,6 @@ from hivemind.exports.following import follow_settings
 from hivemind.exports.log_lines import START, LogOrigin, LogPart
 from hivemind.exports.log_targets import log_target
 from hivemind.exports.positions import Positions
-from hivemind.orchestrator.leading import while_leading
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
 from runtime.gateway.local import NodeContainers
@@ -133,7 +132,7 @@ class LogExport:
             nursery.start_soon(self._positions.run)
             nursery.start_soon(courier.run)
             nursery.start_soon(self._send_own, courier, settings.level)
-            audit = partial(while_leading, self._audit.raft, partial(self._send_audit, settings, endpoint.set_at_s))
+            audit = partial(self._audit.while_leading, partial(self._send_audit, settings, endpoint.set_at_s))
             nursery.start_soon(keep_running, "the audit log", audit)
             await self._follow_tasks(courier, nursery, endpoint.set_at_s)
 

@@ -19,6 +19,7 @@ from hivemind.exports.tracer import RequestTracer
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.observability.logs import own_lines
+from hivemind.orchestrator.leading import while_leading
 from runtime.gateway.local import NodeContainers
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
@@ -65,7 +66,7 @@ class ExportParts:
             fsm,
             containers,
             own_lines,
-            AuditExport(fsm, core.leader_proposer, LeaderRaft(core.raft)),
+            AuditExport(fsm, core.leader_proposer, partial(while_leading, LeaderRaft(core.raft))),
             login=secrets.named,
             folder=config.data_dir,
             rng=core.rng,

@@ -149,3 +149,12 @@ def _lines(target: FakeElasticsearch) -> list[str]:
 def _ended(cluster: Cluster) -> bool:
     found: list[dict[str, Any]] = containers(cluster, 1, "busy")
     return bool(found) and found[0]["status"] in ("completed", "stopped", "failed")
+
+
+def test_the_audit_log_arrives(cluster: Callable[..., Cluster]) -> None:
+    one = cluster(nodes=1)
+    with served_target() as target, one.client(1, timeout_s=30) as client:
+        client.post("/api/observability/logging/configure", json={"endpoint": target.url}).raise_for_status()
+        client.post("/api/groups", json={"name": "crew"}).raise_for_status()
+        (line,) = wait_until(lambda: [text for text in target.messages if '"POST /groups"' in text], 30, "the record")
+    assert '"login":"basic"' in line

@@ -49,9 +49,8 @@ def _start(feed: Feed) -> str:
     return task.id
 
 
-class Follower:
-    async def leads(self) -> None:
-        await trio.sleep_forever()
+async def _never_lead(work: object) -> None:
+    await trio.sleep_forever()
 
 
 def _export(feed: Feed, logs: FakeLogs, own: OwnLines, folder: Path) -> LogExport:
@@ -60,7 +59,7 @@ def _export(feed: Feed, logs: FakeLogs, own: OwnLines, folder: Path) -> LogExpor
         feed.fsm,
         logs,  # type: ignore[arg-type]
         own,
-        AuditExport(feed.fsm, None, Follower()),
+        AuditExport(feed.fsm, None, _never_lead),
         login=lambda name: SECRETS[name],
         folder=folder,
         rng=random.Random(1),
