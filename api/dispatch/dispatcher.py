@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Protocol
@@ -109,8 +109,8 @@ class Dispatcher(Struct, frozen=True):
             if route.counted:
                 self.charge(caller, identity, cost=0 if route.probe or free else 1)
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
-            path, reach = await self._authorise(names, route, path=path, target=target, address=address)
             still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
+            path, reach = await self._authorise(names, route, still_allowed, path=path, target=target, address=address)
             if route.upload:
                 pieces = RevocablePieces(request.body, identity, self.services.deps.replica)
         call = Call(
@@ -143,16 +143,27 @@ class Dispatcher(Struct, frozen=True):
         return await self._respond(call)
 
     async def _authorise(
-        self, names: Names, route: Route[Call], *, path: Mapping[str, str], target: str, address: str
+        self,
+        names: Names,
+        route: Route[Call],
+        still_allowed: Callable[[], bool],
+        *,
+        path: Mapping[str, str],
+        target: str,
+        address: str,
     ) -> tuple[Mapping[str, str], Reach]:
-        """Authorise a request as `authorise` does. Before a read is refused, the replica catches up."""
+        """Authorise a request as `authorise` does. Before a read is refused, the replica catches up.
+
+        Raises _AccessChanged if the client has other rights after that.
+        """
         if route.reads:
             state = self.services.deps.replica.state
             with suppress(InvalidRequest, NotFound, PermissionDenied):
                 keys, reach = _check_permission(state, names, route, path)
                 if not _lacks(state, route.place, keys):
                     return keys, reach
-            await self.services.catch_up.find_newer(state)
+            if await self.services.catch_up.find_newer(state) is not None and not still_allowed():
+                raise _AccessChanged
         return authorise(self.services, names, route, path=path, target=target, address=address)
 
     async def _respond(self, call: Call) -> Reply:

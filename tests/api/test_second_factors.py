@@ -14,6 +14,7 @@ from quart.testing.connections import WebsocketResponseError
 
 import api
 from api.app import create_app
+from api.auth import tokens
 from api.auth.access import Access
 from api.auth.identity import ENROLMENT
 from api.catalog import all_routes, all_sockets
@@ -268,3 +269,13 @@ async def test_nothing_is_set_up_during_an_upgrade() -> None:
     admin = Client(world, await world.login())
     assert (await admin.send("POST", "/auth/totp", {"password": "admin-password"}))[0] == 409
     assert (await admin.send("PUT", "/config/auth.require_totp", {"value": True}))[0] == 409
+
+
+async def test_a_lagging_node_learns_of_an_enrolment_before_it_refuses(world: World, admin: Client) -> None:
+    await admin.send("PUT", "/config/auth.require_totp", {"value": True})
+    olga = await Person(world, "olga").begin()
+    token = olga.client.headers["Authorization"].removeprefix("Bearer ")
+    proof = commands.second_factor.Proof(factor_id=world.fsm.state.second_factors["olga"].id, step=1)
+    confirm = commands.ConfirmSecondFactor("olga", proof, (), tokens.verify(token, world.deps.token_keys()).token_id)
+    world.cluster.lag(lambda: world.propose(confirm))
+    assert (await olga.client.send("GET", "/apps"))[0] == 200
