@@ -282,9 +282,11 @@ class State(Struct, frozen=True, kw_only=True):
 
     def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
         """Return whether credentials that were valid have ended: the API key if one is given, else that version of
-        the user's password and tokens. False if neither is given."""
+        the user's password and tokens. False if neither is given. The keys of a provider's user count as ended while
+        that user is suspended."""
         if key_id:
-            return key_id not in self.api_keys
+            account = self.provider_users.get(user_id)
+            return key_id not in self.api_keys or (account is not None and account.is_suspended)
         user = self.users.get(user_id)
         return credentials_version != 0 and (user is None or user.credentials_version != credentials_version)
 

@@ -12,7 +12,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec.structs import replace
 
 from api.app import create_app
+from api.auth.authenticator import Authenticator
 from api.auth.run_identity import find_owner_identity
+from api.catch_up import CatchUp
 from api.http.errors import AuthenticationFailed
 from consensus import commands
 from consensus.log.features import LEVEL
@@ -420,3 +422,24 @@ async def test_a_provider_is_refused_while_older_nodes_may_be_in_the_cluster() -
     status, error = await Client(world, await world.login()).send("POST", "/login-providers", spec)
     assert status == 409
     assert "level 4" in error["message"]
+
+
+async def test_a_lagging_node_learns_of_new_groups_before_it_refuses(site: Site) -> None:
+    ann = await site.log_in(groups=["staff"])
+    assert await get_status(ann, "/apps") == 403
+    person = {"issuer": site.provider.url, "subject": "1", "name": "ann", "provider_groups": ("ops", "staff")}
+    login = commands.RecordProviderLogin(**person, credentials_version=5, flow_id="f", flow_expires_at_s=0)
+    site.world.cluster.lag(lambda: site.world.propose(login))
+    assert await get_status(ann, "/apps") == 200
+
+
+async def test_a_suspension_ends_what_an_api_key_has_begun(site: Site) -> None:
+    """Transfers ask `is_revoked` for each piece, and the state machine asks again for the final command."""
+    world, key = site.world, await site.create_key(await site.log_in())
+    authenticator = Authenticator(world.deps, world.app.journal, CatchUp(world.deps))
+    identity = await authenticator.identify(key.headers["Authorization"], "127.0.0.1")
+    assert not identity.is_revoked(world.fsm.state)
+    await site.change(mappings=MAPPINGS[1:])
+    assert identity.is_revoked(world.fsm.state)
+    await site.log_in(groups=["staff"])
+    assert not identity.is_revoked(world.fsm.state)
