@@ -142,7 +142,8 @@ class Identity(Struct, frozen=True, kw_only=True):
         """Raise PermissionDenied if the user lacks a required second factor, unless `operation` helps to set it up."""
         if self.must_enrol and operation not in ENROLMENT:
             raise PermissionDenied(
-                f"this cluster requires a second factor, which {self.username} lacks: run `hivemind totp enable`"
+                f"this cluster requires a second factor, which {self.username} lacks:"
+                " set it up in the dashboard, or run `hivemind totp enable`"
             )
 
     def _denied(self, need: Need, where: str = "") -> PermissionDenied:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from functools import partial
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -59,8 +60,16 @@ async def create_route_login(call: Call) -> Response:
     route = _find_route(state, ticket)
     if route is None:
         raise NotFound(f"this address of {ticket.host} has no login any more; open it again")
+    # The rest of the URL may have secrets of the app.
+    target = f"{ticket.host}{route.path}"
+    note = partial(
+        call.services.journal.note_request, identity, address=call.address, action=call.route.name, target=target
+    )
     if not any(user.id in state.groups[name].members for name in route.login_groups if name in state.groups):
-        raise PermissionDenied(f"{user.username} is in no group that has access to {ticket.host}{route.path}")
+        refusal = PermissionDenied(f"{user.username} is in no group that has access to {target}")
+        note(outcome=refusal.code, message=refusal.message)
+        raise refusal
+    note(outcome="done", message="")
     url = make_return_url(
         ticket,
         user,

@@ -5,6 +5,7 @@ import base64
 import msgspec
 import pytest
 
+from api.http.errors import PermissionDenied
 from consensus.commands import ChangeSettings, DeployApp
 from consensus.log.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec
@@ -115,3 +116,14 @@ def test_older_nodes_never_get_a_route_whose_login_they_would_drop():
         return compute_level(DeployApp(spec=msgspec.convert(app, AppSpec)))
 
     assert (find_level(make_app(login=None)), find_level(make_app())) == (3, 4)
+
+
+async def test_the_audit_log_says_who_entered_an_app_and_who_was_refused(world, admin, vera):
+    for client in (vera, admin):
+        await client.send("POST", PATH, make_ticket(world))
+    await world.app.journal.flush()
+    records = [record for _, record in sorted(world.fsm.state.audit.items()) if record.action == f"POST {PATH}"]
+    assert [(each.user_id, each.target, each.outcome, each.login) for each in records] == [
+        ("vera", "www.wiki.test/admin", "done", "password"),
+        ("admin", "www.wiki.test/admin", PermissionDenied.code, "password"),
+    ]
