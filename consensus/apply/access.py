@@ -93,6 +93,11 @@ def delete_group(draft: Draft, command: DeleteGroup) -> AnyOutcome:
     if command.name not in draft.state.groups:
         return not_found("group", command.name)
     draft.delete(Group, command.name)
+    # A later group of this name may have other roles, and must not get the people of a provider.
+    for _, provider in sorted(draft.state.login_providers.items()):
+        mappings = [replace(each, group="") if each.group == command.name else each for each in provider.mappings]
+        if mappings != provider.mappings:
+            draft.put(replace(provider, mappings=mappings))
     return Done()
 
 

@@ -143,7 +143,7 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
 
 
 def _end_scopes(draft: Draft, tenant_id: str) -> None:
-    """Removes the rights in a deleted tenant from roles and keys, which would else apply to the next one of its id."""
+    """Removes a deleted tenant from roles, keys and login providers: their rights would pass to the next of its id."""
     for _, role in sorted(draft.state.roles.items()):
         kept = [permission for permission in role.permissions if permission.scope != f"tenant/{tenant_id}"]
         if kept != role.permissions:
@@ -151,6 +151,10 @@ def _end_scopes(draft: Draft, tenant_id: str) -> None:
     for _, key in sorted(draft.state.api_keys.items()):
         if tenant_id in key.tenants:
             draft.put(replace(key, tenants={i: role for i, role in key.tenants.items() if i != tenant_id}))
+    for _, provider in sorted(draft.state.login_providers.items()):
+        mappings = [replace(m, tenant="", role="viewer") if m.tenant == tenant_id else m for m in provider.mappings]
+        if mappings != provider.mappings:
+            draft.put(replace(provider, mappings=mappings))
 
 
 def _release(draft: Draft, user: User) -> None:

@@ -443,3 +443,21 @@ async def test_a_suspension_ends_what_an_api_key_has_begun(site: Site) -> None:
     assert identity.is_revoked(world.fsm.state)
     await site.log_in(groups=["staff"])
     assert not identity.is_revoked(world.fsm.state)
+
+
+@pytest.mark.parametrize(
+    ("kind", "body", "kept"),
+    [
+        ("tenants", {"name": "shop", "namespaces": ["other"]}, "operators"),
+        ("groups", {"name": "operators", "roles": ["admin"]}, "shop/operator"),
+    ],
+)
+async def test_a_mapping_does_not_fill_the_namesake_of_what_was_deleted(
+    site: Site, kind: str, body: dict[str, Any], kept: str
+) -> None:
+    await site.log_in(groups=["ops", "shop-leads"])
+    assert (await site.admin.send("DELETE", f"/{kind}/{body['name']}"))[0] == 200
+    assert (await site.admin.send("POST", f"/{kind}", body))[0] == 201
+    await site.log_in()
+    assert site.list_places() == [kept]
+    assert not list(site.world.fsm.state.login_providers["company"].problems())
