@@ -80,5 +80,11 @@ def test_a_preview_follows_its_request_and_gets_nothing_of_production(gitea, clu
         repository.merge(number)
         assert wait_for("ended", third)["message"] == "the request was merged"
 
+        def read_source():
+            return site.ask("GET", "/stacks/shop")["source"]
+
+        merged = gitea.call("GET", f"{repository.path}/branches/main")["commit"]["id"]
+        wait_until(lambda: read_source()["commit_hash"] == merged, 120.0, lambda: str(read_source()), poll_s=0.5)
+
     words = {"preview.example.com": "preview.test", "rm shop 7": f"rm shop {number}"}
     Reader(cluster, tmp_path, words).follow(*pages(["previews"]))
