@@ -30,6 +30,8 @@ _REQUESTS = frozenset(
         "POST /restart",
         "GET /apps",
         "GET /apps/{app_name}",
+        "GET /jobs/{name}",
+        "GET /jobs/{name}/runs/{run_id}",
         "GET /deployments/{id}",
         "GET /deployments/{id}/status",
         "POST /deployments/{id}/rollback",

@@ -155,6 +155,11 @@ def test_manifests_are_a_stack_and_get_what_steps_have_made(site):
     site.deploy("kube", {"kube/old.yaml": ""})
     assert site.list_apps("kube") == ["made"]
 
+    job = _HOOK.replace(', annotations: {helm.sh/hook: "pre-install,pre-upgrade"}', "")
+    run = site.push("kube", {"kube/job.yaml": job.replace("COMMAND", "false")})
+    assert (run["status"], "job migrate: " in run["message"].partition("\n")[0]) == ("failed", True), run
+    site.deploy("kube", {"kube/job.yaml": job.replace("COMMAND", "true")})
+
 
 def test_a_chart_is_installed_and_upgraded(site):
     site.follow("chart", files=["../production.yaml"], variables={"WORD": "one"})

@@ -1,4 +1,4 @@
-"""Waits for the apps of a deploy, and takes back the rollouts that do not become healthy."""
+"""Waits for the apps and jobs of a deploy, and takes back the rollouts that do not become healthy."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ from typing import Any
 
 import click
 
+from hivemind.cli.commands.apps.job import wait_for_newest
 from hivemind.cli.commands.stacks.stack import wait_for
 from hivemind.cli.connection.session import Session
 from hivemind.cli.waits.deployment_progress import undo_deployment
 from hivemind.cli.waits.rollout_progress import wait_for_rollout
+from hivemind.client.address import path_part
 
 READY_S = 600.0
 """How long replicas and hooks may take. Rollouts have the deadlines of their strategies, and may wait for a user."""
@@ -34,6 +36,18 @@ def wait_until_healthy(session: Session, changes: Sequence[dict[str, Any]]) -> N
             failures.append(_take_back(session, change["name"], deployment_id))
     if failures:
         raise click.ClickException("; ".join(failures))
+    for name in dict.fromkeys(each["name"] for each in changes if each["kind"] == "job" and each["change"] != "delete"):
+        _wait_for_job(session, name)
+
+
+def _wait_for_job(session: Session, name: str) -> None:
+    """Wait for a job without a schedule, such as a migration. Raises click.ClickException if it fails."""
+    job = session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))
+    if job["schedule"] is None and job["last_run_id"] is not None:
+        try:
+            wait_for_newest(session, name, READY_S)
+        except click.ClickException as error:
+            raise click.ClickException(f"job {name}: {error.format_message()}") from None
 
 
 def _take_back(session: Session, app: str, deployment_id: str | None) -> str:
