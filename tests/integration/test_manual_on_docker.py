@@ -108,7 +108,7 @@ GIVEN = {
     "migrating": """
         echo '{services: {web: {image: nginx}}}' > compose.yaml
     """,
-    "pipelines": f"echo {TOKEN} > token.txt",
+    "pipelines": f"echo {TOKEN} > token.txt; echo 'a private key' > id_ed25519",
 }
 """What the readers of a page have done before."""
 SLOW = ("git-stacks",)

@@ -89,6 +89,8 @@ class Reader:
         if command.startswith(tuple(NOT_TYPED)):
             return
         here = self._here(command.partition("  #")[0].strip())
+        if here.startswith("hivemind address create 192.168."):
+            return  # This machine may be in that LAN. The lab's reader has an address of its own for it.
         assert not (hosts := _OUTSIDE.findall(here)), f"{where}: {command}: which server of the tests is {hosts[0]}?"
         if replaced and (created := _CREATED.search(here)):
             self._run(f"hivemind rm {created[1]}")
