@@ -36,11 +36,14 @@ from api.routes.nodes import NODE
 from api.routes.nouns import NOUNS
 from api.routes.secrets import SECRET
 from api.routes.services import SERVICE
+from api.routes.stacks import STACK
 from api.routes.volumes import VOLUME
 from api.views.deployment import DeploymentProgress, RevisionItem, deployment_progress, revision_item
+from api.views.preview import PreviewItem, describe_preview
 from api.views.versions import VersionItem, version_items
 from consensus.encoding.timestamp import format_utc
 from consensus.queries.namespaces import NAMED_TABLES
+from consensus.queries.previews import list_previews
 from consensus.store.state import State
 
 _STATS = {
@@ -152,6 +155,8 @@ class _Builder:
                 "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_history),
                 "deployments": self._many(DEPLOYMENT, _deployments_of_app),
             }
+        if noun is STACK:
+            return {"previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_previews)}
         if noun is NODE:
             return {
                 "name": GraphQLField(GraphQLNonNull(GraphQLString), resolve=lambda row, info: row.key),
@@ -281,6 +286,11 @@ def _history(row: Row, info: Info) -> list[RevisionItem]:
     context = context_of(info)
     app = context.state.apps[row.key]
     return [APP.hide_values(context, row.key, revision_item(context.state, app, entry)) for entry in app.history[::-1]]
+
+
+def _previews(row: Row, info: Info) -> list[PreviewItem]:
+    state = context_of(info).state
+    return [describe_preview(state, preview) for preview in list_previews(state, row.key)]
 
 
 def _versions(row: Row, info: Info) -> list[VersionItem]:

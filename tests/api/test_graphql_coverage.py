@@ -24,6 +24,7 @@ FIELDS = {
     "GET /helm/repositories": "helm_repositories",
     "GET /helm/releases": "helm_releases",
     "GET /stacks/{stack_name}": "stack",
+    "GET /stacks/{stack_name}/previews": "stack.previews",
     "GET /alerts": "alerts",
     "GET /alerts/{id}": "alert",
     "GET /deployments": "deployments",

@@ -149,6 +149,8 @@ async def test_a_request_has_a_preview_beside_production_until_its_merge(shop, w
     await world.propose(commands.EndPipelineRun(run_id, 0))
     row = (await shop.list())[7]
     assert (row["status"], row["urls"]) == ("deployed", ["https://shop-pr-7.preview.example.com"])
+    _, body, _ = await shop.admin.request("POST", "/graphql", {"query": '{ stack(id: "shop") { previews { urls } } }'})
+    assert body["data"]["stack"]["previews"] == [{"urls": row["urls"]}]
     web, db = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "db"))
     assert [(route.port, route.tls) for route in web.routes] == [(80, "auto")]
     assert (web.published_ports, db.published_ports, db.routes) == ([], [], [])

@@ -75,8 +75,8 @@ async def test_an_invalid_field_is_named_by_its_path(admin: Any) -> None:
     status, error = await admin.send("POST", "/deploy", {"name": "web", "image": "x", "ports": [{"port": 1}]})
     assert (status, error["message"]) == (
         400,
-        "ports[0].port: unknown field; there are: container_port, host_address, host_port, name, protocol, service,"
-        " service_port",
+        "ports[0].port: unknown field; there are: container_port, host_address, host_port, mode, name, protocol,"
+        " service, service_port",
     )
     status, error = await admin.send("POST", "/deploy", {"name": "w", "image": "x", "resources": {"memory": "lots"}})
     assert (status, error["message"]) == (400, "resources.memory: expected a size such as 256M or 1Gi, got 'lots'")
