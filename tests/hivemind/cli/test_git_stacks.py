@@ -29,7 +29,7 @@ async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
     await admin.send("POST", "/security/secrets/create", {"name": "shop/token", "value": "t"})
     first = ("--repository", URL, "--repository-secret", "token", "--path", "deploy", "-f", "prod.yaml")
     made = await hivemind(*DEPLOY, *first, "--variable", "A=1", "--variable", "B=", "--commit-status", "gitea")
-    assert (made.exit_code, "pipeline webhook shop/shop" in made.stderr) == (0, True), made.stderr
+    assert (made.exit_code, "pipeline webhook shop -n shop" in made.stderr) == (0, True), made.stderr
     changed = await hivemind(*DEPLOY, "--branch", "live", "--secret-variable", "A=token", "--webhook", "-o", "json")
     assert (changed.stderr, get_pipeline(world).hook in json.loads(changed.stdout)["webhook"]["url"]) == ("", True)
     assert (await hivemind("pipeline", "update", "shop/shop", "--schedule", "@daily")).exit_code == 0

@@ -144,8 +144,8 @@ def deploy_from_repository(
     source = session.ask(lambda client: client.get(path))["source"]
     if not (source["has_webhook"] or source["poll_interval"]):
         print_remark(
-            f"note: the cluster does not hear of pushes yet: `hivemind pipeline webhook {name}/{name}` prints a webhook"
-            " for the repository's settings, or give --poll-interval"
+            f"note: the cluster does not hear of pushes yet: `hivemind pipeline webhook {name} -n {name}` prints a"
+            " webhook for the repository's settings, or give --poll-interval"
         )
     _report(own, answer, detach=detach)
 
