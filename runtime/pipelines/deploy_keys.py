@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from consensus.model.ssh import compute_fingerprint, parse_host_keys
 from runtime.pipelines.git_urls import CheckoutFailed
+from runtime.system_calls import create_memory_file
 
 _ALIAS = "git-server"
 """The server's name in known_hosts, whichever of its addresses answers."""
@@ -151,7 +152,7 @@ class DeployKey:
 @contextmanager
 def _hold_in_memory(text: str) -> Iterator[Path]:
     """Yield the path of a file with `text`. It leads through this process, since ssh closes the files it inherits."""
-    with open(os.memfd_create("ssh"), "w", encoding="utf-8") as file:
+    with open(create_memory_file("ssh"), "w", encoding="utf-8") as file:
         os.fchmod(file.fileno(), 0o600)
         file.write(text)
         file.flush()
