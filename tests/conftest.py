@@ -99,14 +99,26 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "prometheus: needs Prometheus (scripts/test installs it where it can)")
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    not_run = config.stash.setdefault(_NOT_RUN, {})
-    by_marker = defaultdict[str, list[pytest.Item]](list)
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
     for item in items:
         if "btrfs_pool" in getattr(item, "fixturenames", ()):
             item.add_marker("btrfs")
         if "gitea" in getattr(item, "fixturenames", ()):
             item.add_marker("gitea")
+    items.sort(key=_turn)
+    for item in items:
+        if item.nodeid.startswith(_STEADY) and inspect.iscoroutinefunction(getattr(item, "obj", None)):
+            item.add_marker(pytest.mark.trio(run=run_steadily), append=False)
+    # Only what `-m` and `-k` have selected can be missed: the suite does not install the programs of soaks.
+    yield
+    _leave_out_unrunnable(config, items)
+
+
+def _leave_out_unrunnable(config: pytest.Config, items: list[pytest.Item]) -> None:
+    not_run = config.stash.setdefault(_NOT_RUN, {})
+    by_marker = defaultdict[str, list[pytest.Item]](list)
+    for item in items:
         for name in {mark.name for mark in item.iter_markers()}:
             by_marker[name].append(item)
     for marker, why_not in (
@@ -130,10 +142,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         config.hook.pytest_deselected(items=marked)
         items[:] = [item for item in items if item not in marked]
         not_run[reason] = [item.nodeid for item in marked]
-    items.sort(key=_turn)
-    for item in items:
-        if item.nodeid.startswith(_STEADY) and inspect.iscoroutinefunction(getattr(item, "obj", None)):
-            item.add_marker(pytest.mark.trio(run=run_steadily), append=False)
 
 
 @pytest.hookimpl(optionalhook=True)
