@@ -209,11 +209,13 @@ def test_a_pull_request_has_a_preview_until_its_merge(cluster, server, figure):
     # The webhook leads to another node.
     killed = leader(cluster)
     killed.kill9()
-    site.wait_for_status(push("Final", {"page": "final"}, branch="draft"), "success", "/preview")
+    final = push("Final", {"page": "final"}, branch="draft")
     site.wait_for_page(domain, "final")
     site.wait_for_page("blog.test", "one")
+    # The run waits for the preview's database, whose only data may be on that node.
     killed.start()
     wait_all_voting(cluster)
+    site.wait_for_status(final, "success", "/preview")
 
     site.wait_for_status(repository.merge(number), "success")
     site.wait_for_page("blog.test", "final")
