@@ -93,6 +93,7 @@ class Rollout:
         except _Cancelled:
             self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.CANCELLED, "the upgrade was cancelled")
         except Exception:
+            # Otherwise the upgrade would be shown as running, and keep others from beginning.
             message = f"an internal error: see the log of node {self.upgrade.source}"
             self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, message)
             await self._store(self.upgrade)
