@@ -318,7 +318,8 @@ class Watcher:
             # `unpack` names its unfinished folder by its pid.
             is_unpacking = path.name.startswith(".new-") and self._host.read_command_line(path.name[len(".new-") :])
             if path.is_dir() and not path.is_symlink() and path.name not in kept and not is_unpacking:
-                shutil.rmtree(path)
+                with suppress(FileNotFoundError):
+                    shutil.rmtree(path)
 
     def _ask(self, unit: str, name: str) -> str:
         return self._host.run("systemctl", "show", "--property", name, "--value", unit)

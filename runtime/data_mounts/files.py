@@ -189,7 +189,7 @@ def _remove_others(folder: Path, kept: Iterable[Path]) -> None:
     for root, _, names in os.walk(inside(folder, "/")):
         for name in names:
             if (path := Path(root, name)) not in wanted:
-                path.unlink()
+                path.unlink(missing_ok=True)
 
 
 def remove(folder: Path) -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-import shutil
 import stat
 from pathlib import Path
 
 from msgspec import Struct
+
+from runtime.trees import remove_tree
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _NOSUID, _NODEV = 2, 4
@@ -104,10 +105,7 @@ class MemoryFolder:
         if not self.path.exists():
             return
         for entry in self.path.iterdir():
-            if entry.is_dir() and not entry.is_symlink():
-                shutil.rmtree(entry)
-            else:
-                entry.unlink()
+            remove_tree(entry)
         if self.path.is_mount() and _libc.umount2(os.fsencode(self.path), _DETACH):
             raise _error(self.path)
         self.path.rmdir()

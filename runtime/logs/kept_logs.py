@@ -12,6 +12,7 @@ import shutil
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from runtime.engine.base import Engine, LogFiles
 from runtime.engine.docker.json_file import read_json_files
 from runtime.engine.errors import EngineError
 from runtime.engine.process.logs import LogIterator, record_of
+from runtime.folders import read_entries
 from runtime.logs.former_container import FormerContainer
 
 log = structlog.get_logger()
@@ -152,7 +154,8 @@ class KeptLogs:
                 if path.name.startswith("."):
                     shutil.rmtree(path, ignore_errors=True)
                 elif path.is_dir():
-                    found[path.name] = _entry(path)
+                    with suppress(FileNotFoundError):
+                        found[path.name] = _entry(path)
             self._entries = dict(sorted(found.items(), key=lambda item: item[1].written_s))
         return self._entries
 
@@ -227,7 +230,7 @@ def _entry(folder: Path, kept: _Kept | None = None) -> _Entry:
             kept = msgspec.json.decode((folder / _ABOUT).read_bytes(), type=_Kept)
         except (OSError, msgspec.DecodeError):
             kept = _Kept(former=None, failed=True)
-    size = sum(path.stat().st_size for path in folder.iterdir())
+    size = sum(status.st_size for _, status in read_entries(folder.iterdir(), Path.stat))
     return _Entry(former=kept.former, failed=kept.failed, written_s=folder.stat().st_mtime, size_bytes=size)
 
 

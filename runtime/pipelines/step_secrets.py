@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from consensus.model.pipeline_step import StepSecret
 from runtime.data_mounts.memory_folder import MemoryFolder
+from runtime.folders import list_folder
 from runtime.pipelines.tools import StepFailed
 
 
@@ -81,7 +82,7 @@ def _write(folder: Path, contents: Sequence[bytes]) -> list[Path]:
 
 
 def _remove(folder: Path) -> None:
-    for path in folder.iterdir() if folder.exists() else ():
-        path.unlink()
+    for path in list_folder(folder):
+        path.unlink(missing_ok=True)
     if folder.exists():
         folder.rmdir()

@@ -501,7 +501,7 @@ class ProxyDriver:
             write_private(self._folder.path / name, content)
         for path in self._folder.path.glob("certificate-*.pem"):
             if path.name not in files:
-                path.unlink()
+                path.unlink(missing_ok=True)
 
     async def _command_all(self, commands: Iterable[str]) -> None:
         """Send commands about servers to all workers: old ones may still get requests. Raises ProxyError."""

@@ -17,6 +17,7 @@ from typing import BinaryIO
 import trio
 
 from consensus.durable import sync_directory
+from runtime.folders import list_folder, read_entries
 from runtime.node.disks import measure
 from runtime.registry.messages import Bytes
 
@@ -101,8 +102,8 @@ class Blobs:
 
     def all(self) -> Iterator[tuple[str, float]]:
         """The digests of all blobs, and when each was stored or last kept, in Unix seconds."""
-        for path in self._folder.iterdir() if self._folder.exists() else ():
-            yield f"sha256:{path.name}", path.stat().st_mtime
+        for path, status in read_entries(list_folder(self._folder), Path.stat):
+            yield f"sha256:{path.name}", status.st_mtime
 
     def remove(self, digests: Collection[str]) -> None:
         """Remove blobs. Those that are being read stay readable until then."""
@@ -111,8 +112,8 @@ class Blobs:
 
     def remove_uploads(self, before_s: float) -> None:
         """Remove what was left of uploads that were last written before that time."""
-        for path in self._uploads.iterdir() if self._uploads.exists() else ():
-            if path.stat().st_mtime < before_s:
+        for path, status in read_entries(list_folder(self._uploads), Path.stat):
+            if status.st_mtime < before_s:
                 path.unlink(missing_ok=True)
 
     def adopt(self, path: Path, digest: str) -> None:

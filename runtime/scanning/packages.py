@@ -13,6 +13,8 @@ import msgspec
 import trio
 from msgspec import Struct
 
+from runtime.folders import read_entries
+
 KEPT = 500
 """The most lists. Each takes some 20 to 200 KB."""
 
@@ -64,9 +66,9 @@ class PackageLists:
             new = self._path(key).with_suffix(".new")
             new.write_bytes(zlib.compress(msgspec.msgpack.encode(packages)))
             new.replace(self._path(key))
-            lists = sorted(self._folder.iterdir(), key=lambda path: path.stat().st_mtime, reverse=True)
-            for old in lists[KEPT:]:
-                old.unlink()
+            lists = sorted(read_entries(self._folder.iterdir(), os.path.getmtime), key=lambda each: -each[1])
+            for old, _ in lists[KEPT:]:
+                old.unlink(missing_ok=True)
 
         await trio.to_thread.run_sync(write)
 

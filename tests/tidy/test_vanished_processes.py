@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.tidy.handlers import walk_with_handlers
 from tests.tidy.sources import PACKAGES, called, sources
 
 OF_OS = frozenset({"ProcessLookupError", "OSError"})
@@ -15,27 +16,13 @@ OF_PSUTIL = frozenset({"psutil.NoSuchProcess", "psutil.Error"})
 ERRORS_BY_CALL = {"os.kill": OF_OS, "os.killpg": OF_OS, "os.getpgid": OF_OS, "psutil.Process": OF_PSUTIL}
 
 
-def list_caught(node: ast.AST) -> Iterator[str]:
-    """Yield the errors that `node` catches in its body."""
-    match node:
-        case ast.Try(handlers=handlers):
-            for kinds in filter(None, (handler.type for handler in handlers)):
-                yield from map(ast.unparse, kinds.elts if isinstance(kinds, ast.Tuple) else (kinds,))
-        case ast.With(items=items):
-            for call in (item.context_expr for item in items):
-                if isinstance(call, ast.Call) and called(call).endswith("suppress"):
-                    yield from map(ast.unparse, call.args)
-
-
-def list_unguarded(node: ast.AST, caught: frozenset[str] = frozenset()) -> Iterator[int]:
+def list_unguarded(tree: ast.AST) -> Iterator[int]:
     """Yield the lines of the calls that raise an error if their process has ended."""
-    if isinstance(node, ast.Call) and node.args:
-        errors = ERRORS_BY_CALL.get(called(node))
-        if errors is not None and errors.isdisjoint(caught):
-            yield node.lineno
-    for child in ast.iter_child_nodes(node):
-        is_in_body = isinstance(node, ast.Try | ast.With) and child in node.body
-        yield from list_unguarded(child, caught.union(list_caught(node)) if is_in_body else caught)
+    for node, caught in walk_with_handlers(tree):
+        if isinstance(node, ast.Call) and node.args:
+            errors = ERRORS_BY_CALL.get(called(node))
+            if errors is not None and errors.isdisjoint(caught):
+                yield node.lineno
 
 
 def test_no_call_fails_because_its_process_has_ended() -> None:

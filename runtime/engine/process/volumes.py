@@ -22,6 +22,7 @@ from msgspec import Struct
 from runtime.engine.base import Mount, VolumeState, find_bound_path
 from runtime.engine.errors import InvalidSpec, PathNotFound, VolumeNotFound
 from runtime.engine.process.command import UserIds, inside
+from runtime.folders import read_entries
 from runtime.trees import remove_tree
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
@@ -74,8 +75,7 @@ class Volumes:
     def list(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
         """The volumes that carry all of `labels`."""
         folders = (path for path in sorted(self._folder.iterdir()) if not path.name.startswith("."))
-        states = (self._state(folder) for folder in folders)
-        return [state for state in states if labels.items() <= state.labels.items()]
+        return [state for _, state in read_entries(folders, self._state) if labels.items() <= state.labels.items()]
 
     def discard(self, name: str) -> None:
         """Take a volume away at once, which frees its name. `purge` removes the data. VolumeNotFound."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -143,8 +144,9 @@ def _forward_packets6() -> None:
         if (_IPV6 / "all/forwarding").read_text().strip() == "1":
             return
         for setting in _IPV6.glob("*/accept_ra"):
-            if setting.parent.name != "all" and setting.read_text().strip() == "1":
-                setting.write_text("2")
+            with suppress(FileNotFoundError):  # The links of containers come and go.
+                if setting.parent.name != "all" and setting.read_text().strip() == "1":
+                    setting.write_text("2")
         (_IPV6 / "all/forwarding").write_text("1")
     except OSError as error:
         raise OverlayError(f"cannot enable IPv6 forwarding: {error.strerror}") from error

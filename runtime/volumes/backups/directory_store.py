@@ -11,6 +11,7 @@ from typing import BinaryIO
 import trio
 
 from consensus import durable
+from runtime.folders import read_entries
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import StoredBackup
 
@@ -34,11 +35,9 @@ class DirectoryStore:
         if not self._folder.is_dir():
             return []
         with os.scandir(self._folder) as entries:
-            return [
-                StoredBackup(entry.name, entry.stat().st_size)
-                for entry in entries
-                if entry.is_file(follow_symlinks=False) and not entry.name.endswith(_UNFINISHED)
-            ]
+            files = (each for each in entries if each.is_file(follow_symlinks=False))
+            sizes = read_entries(files, os.path.getsize)
+            return [StoredBackup(file.name, size) for file, size in sizes if not file.name.endswith(_UNFINISHED)]
 
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         with self._store_errors():
@@ -49,7 +48,7 @@ class DirectoryStore:
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for left_over in self._folder.glob(f".*{_UNFINISHED}"):
             if is_own(left_over.name[1:].removesuffix(_UNFINISHED)):
-                left_over.unlink()
+                left_over.unlink(missing_ok=True)
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         unfinished = self._folder / f".{name}{_UNFINISHED}"

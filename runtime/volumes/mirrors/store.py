@@ -14,7 +14,7 @@ import fcntl
 import os
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar, TypeVarTuple
 
@@ -23,6 +23,7 @@ import trio
 from msgspec import Struct
 
 from consensus import durable
+from runtime.folders import read_entries
 from runtime.volumes.mirrors.stamps import Stamp
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import StoragePool
@@ -237,8 +238,7 @@ def _remove_unfinished(folder: Path, recorded: Collection[str]) -> list[str]:
         folder.mkdir()
     whole: dict[str, int] = {}
     with lock_folder(folder):
-        for path in folder.iterdir():
-            info = btrfs.read_info(path)
+        for path, info in read_entries(folder.iterdir(), btrfs.read_info):
             if info.read_only and (path.name in recorded or not info.received_uuid):
                 whole[path.name] = info.otransid
             else:
@@ -249,6 +249,7 @@ def _remove_unfinished(folder: Path, recorded: Collection[str]) -> list[str]:
 def _remove_folder(folder: Path) -> None:
     if folder.exists():
         for path in folder.iterdir():
-            btrfs.delete_subvolume(path)
+            with suppress(FileNotFoundError):
+                btrfs.delete_subvolume(path)
         folder.rmdir()
         btrfs.sync(folder.parent)

@@ -11,11 +11,13 @@ import os
 import stat
 import struct
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from uuid import UUID
 
 from msgspec import Struct
+
+from runtime.folders import read_entries
 
 WRITE, READ = 1, 2
 """The directions of an ioctl: its arguments go to the kernel, or come from it."""
@@ -85,10 +87,11 @@ def find_subvolumes(directory: Path) -> Iterator[Path]:
     """Yield the outermost subvolumes below `directory`. Links and mount points are not followed."""
     folders = [directory]
     while folders:
-        with os.scandir(folders.pop()) as entries:
+        found = []
+        with suppress(FileNotFoundError), os.scandir(folders.pop()) as entries:
             found = [entry for entry in entries if entry.is_dir(follow_symlinks=False)]
-        for entry in found:
-            if entry.stat(follow_symlinks=False).st_ino == _SUBVOLUME_INODE:
+        for entry, status in read_entries(found, os.lstat):
+            if status.st_ino == _SUBVOLUME_INODE:
                 yield Path(entry.path)
             elif not os.path.ismount(entry.path):
                 folders.append(Path(entry.path))

@@ -20,6 +20,7 @@ from api.formats.compose.loader.loading import Project
 from consensus.model.expansion import Allowance
 from consensus.model.namespace import name_from
 from consensus.model.versions import MAX_BYTES
+from runtime.folders import read_entries, walk_folder
 
 _MOST_FILES = 200
 _MOST_ENTRIES = 1000
@@ -146,9 +147,9 @@ class MountLayout:
         return self._listings[folder]
 
     def _list(self, folder: Path) -> list[Path] | None:
-        found = list(islice(folder.rglob("*"), _MOST_ENTRIES + 1))
+        found = list(islice(walk_folder(folder), _MOST_ENTRIES + 1))
         self._allowance.spend(values=min(len(found), _MOST_FILES) * VALUES_PER_FILE)
-        sizes = [path.stat().st_size for path in found if path.is_file()]
+        sizes = [status.st_size for _, status in read_entries(filter(Path.is_file, found), Path.stat)]
         fits = len(found) <= _MOST_ENTRIES and 0 < len(sizes) <= _MOST_FILES and sum(sizes) <= MAX_BYTES
         return sorted(found) if fits else None
 

@@ -8,8 +8,11 @@ import os
 import posixpath
 import tarfile
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
+
+from runtime.folders import list_folder
 
 PIECE_BYTES = 256 * 1024
 _END = b"\0" * (2 * tarfile.BLOCKSIZE)
@@ -47,8 +50,10 @@ def _pack(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterat
         return  # a socket, which is of no use without its process
     yield _encode_header(_set_owner(found, owners))
     if found.isdir():
-        for inner in sorted(path.iterdir()):
-            yield from _pack(maker, inner, posixpath.join(name, inner.name), owners)
+        for inner in list_folder(path):
+            # A file is opened before its header is sent, so one that has vanished leaves no trace in the archive.
+            with suppress(FileNotFoundError):
+                yield from _pack(maker, inner, posixpath.join(name, inner.name), owners)
 
 
 def _set_owner(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:

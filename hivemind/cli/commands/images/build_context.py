@@ -6,9 +6,10 @@ import codecs
 import hashlib
 import io
 import os
+import stat
 import tarfile
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -17,6 +18,7 @@ from msgspec import Struct
 
 from api.formats import text_files
 from consensus.model.path_patterns import PathPatterns
+from runtime.folders import read_entries
 
 PIECE_BYTES = 256 * 1024
 _IGNORE_FILE = ".dockerignore"
@@ -46,7 +48,8 @@ class Context(Struct, frozen=True, kw_only=True):
         """Yield the files and directories to send, by their names in the archive. Raises OSError."""
 
         def refuse(error: OSError) -> None:
-            raise error
+            if not isinstance(error, FileNotFoundError) or Path(error.filename) == self.folder:
+                raise error
 
         for place, folders, names in os.walk(self.folder, onerror=refuse):
             inside = Path(place).relative_to(self.folder).as_posix()
@@ -60,14 +63,8 @@ class Context(Struct, frozen=True, kw_only=True):
         """Return a digest that changes with the contents, names and permissions of the files, but not with their
         times. Raises OSError."""
         total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
-        for name, path in self.list_files():
-            status = path.lstat()
-            total.update(f"\0{name}\0{status.st_mode:o}\0".encode(errors="surrogateescape"))
-            if path.is_symlink():
-                total.update(os.fsencode(path.readlink()))
-            elif path.is_file():
-                with path.open("rb") as file:
-                    total.update(hashlib.file_digest(file, "sha256").digest())
+        for (name, _), (mode, content) in read_entries(self.list_files(), lambda file: _digest_file(file[1])):
+            total.update(f"\0{name}\0{mode:o}\0".encode(errors="surrogateescape") + content)
         return total.hexdigest()
 
     def write(self, write: Callable[[bytes], None]) -> None:
@@ -83,18 +80,8 @@ class Context(Struct, frozen=True, kw_only=True):
                 entry.size = len(self.added)
                 tar.addfile(entry, io.BytesIO(self.added))
             for name, path in self.list_files():
-                entry = tar.gettarinfo(path, name)
-                if entry is None:  # a socket
-                    continue
-                # As Docker does: whoever builds, the files in the image belong to root.
-                entry.uid = entry.gid = 0
-                entry.mtime = int(entry.mtime)
-                entry.uname = entry.gname = ""
-                if entry.isreg():
-                    with path.open("rb") as file:
-                        tar.addfile(entry, file)
-                else:
-                    tar.addfile(entry)
+                with suppress(FileNotFoundError):
+                    _add_file(tar, name, path)
 
     @asynccontextmanager
     async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -119,6 +106,29 @@ class Context(Struct, frozen=True, kw_only=True):
             nursery.start_soon(packed)
             async with receive:
                 yield receive
+
+
+def _digest_file(path: Path) -> tuple[int, bytes]:
+    """Return the mode of a file, and the digest of its content or the target of its link."""
+    mode = path.lstat().st_mode
+    if stat.S_ISREG(mode):
+        with path.open("rb") as file:
+            return mode, hashlib.file_digest(file, "sha256").digest()
+    return mode, os.fsencode(path.readlink()) if stat.S_ISLNK(mode) else b""
+
+
+def _add_file(tar: tarfile.TarFile, name: str, path: Path) -> None:
+    """Add a file, a link or a directory without its contents. After FileNotFoundError, nothing was added."""
+    # Open the file first: `gettarinfo` remembers it as the target of later hard links.
+    with path.open("rb") if stat.S_ISREG(path.lstat().st_mode) else nullcontext() as file:
+        entry = tar.gettarinfo(path, name, file)
+        if entry is None:  # a socket
+            return
+        # As Docker does: whoever builds, the files in the image belong to root.
+        entry.uid = entry.gid = 0
+        entry.mtime = int(entry.mtime)
+        entry.uname = entry.gname = ""
+        tar.addfile(entry, file if entry.isreg() else None)
 
 
 class _Sink:

@@ -38,11 +38,17 @@ def index_folder(folder: Folder) -> FolderIndex:
         name = waiting.pop()
         # As for Docker, a mounted link stands for its target.
         path = (folder.path / name).resolve() if name in tops else folder.path / name
-        entry = describe_file(str(path), path.lstat())
+        try:
+            entry = describe_file(str(path), path.lstat())
+            inner = os.listdir(path) if entry.kind == "directory" else []
+        except FileNotFoundError:
+            # A whole mount that counted as empty would have its files removed from the volume.
+            if name in tops:
+                raise
+            continue
         if any("\ud800" <= letter <= "\udfff" for letter in name + entry.content):
             raise OSError(f"expected names in UTF-8, got {str(path)!r}")
-        if entry.kind == "directory":
-            waiting += [os.path.join(name, each) for each in os.listdir(path)]
+        waiting += [os.path.join(name, each) for each in inner]
         if name and entry.kind != "other":
             entries[name] = entry
     return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only)
