@@ -8,8 +8,8 @@ A new command, or a new field that changes the effect of a command, needs a high
 entry in COMMANDS_SINCE or FIELDS_SINCE. A field that is only stored and shown can do without, but older versions drop
 it. The tests fail until the field is also in the list of its level (tests/consensus/entry_fields.py).
 
-A struct of stored rows must not grow beyond 15 fields: msgspec then encodes all of its rows with a longer header, also
-where the new field is left out, and nodes of both versions would disagree about the state.
+A new field of a stored struct needs a default and `omit_defaults`, so that rows without it keep their bytes
+(replica/row_encoding.py).
 
 Commands that the daemon proposes by itself, such as reports and placements, must leave new fields at their defaults
 while `state.feature_level` is lower. Otherwise they would be refused during an upgrade. An entry must have the same
@@ -18,13 +18,12 @@ effect in every version: if the effect of an old command changes, `apply` must c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
 from types import UnionType
-from typing import Any, Union, get_args, get_origin
+from typing import Any
 
-from msgspec import NODEFAULT, Struct
-from msgspec.structs import fields
+from msgspec import Struct
 
 from consensus.commands.access import MarkAuditExport
 from consensus.commands.address import AnnounceHolder, AssignAddress
@@ -133,6 +132,7 @@ from consensus.commands.volume_group import (
     SetVolumePolicy,
     StopForHandover,
 )
+from consensus.log.struct_fields import list_fields, may_contain
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
@@ -151,7 +151,6 @@ from consensus.model.image_scan import ImageScan
 from consensus.model.job import JobSpec
 from consensus.model.join_token import JoinToken
 from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
-from consensus.model.namespace import Reference
 from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
@@ -165,8 +164,8 @@ from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
-LEVEL = 4
-"""The latest release supports level 3. Changes before the next release belong to level 4."""
+LEVEL = 5
+"""The latest release supports level 4. Changes before the next release belong to level 5."""
 NAMES_PER_NAMESPACE = 3
 """From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
 references such as ``shop/web``."""
@@ -555,72 +554,15 @@ def _describe_struct(kind: type[Struct]) -> tuple[int, list[tuple[str, Any, bool
     """
     newer = {*FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE, *ITEMS_SINCE}
     kinds = frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *(owner for owner, _ in newer)))
+
+    def is_relevant(inner: type[Struct]) -> bool:
+        return inner in kinds or any(field.is_reference for field in list_fields(inner))
+
     return get_first_level(kind), [
         (field.name, field.default, field.is_reference)
-        for field in _list_fields(kind)
-        if (kind, field.name) in newer or field.is_reference or _may_contain(field.structs, kinds)
+        for field in list_fields(kind)
+        if (kind, field.name) in newer or field.is_reference or may_contain(field.structs, is_relevant)
     ]
-
-
-def _may_contain(structs: Iterable[type[Struct]], kinds: frozenset[type[Struct]]) -> bool:
-    """Return whether a value with these structs may contain one of `kinds`, or a reference.
-
-    It stops at the first one: a batch may contain the structs of all commands, which take long to examine.
-    """
-    known, waiting = set(structs), list(structs)
-    while waiting:
-        kind = waiting.pop()
-        if kind in kinds:
-            return True
-        for field in _list_fields(kind):
-            if field.is_reference:
-                return True
-            waiting += field.structs - known
-            known |= field.structs
-    return False
-
-
-class _Field(Struct, frozen=True):
-    """A field of a struct.
-
-    Attributes:
-        default: for a field without one, a marker that equals no value.
-        is_reference: whether it is a name that may have a namespace: ``shop/web``.
-        structs: those that its type names.
-    """
-
-    name: str
-    default: Any
-    is_reference: bool
-    structs: frozenset[type[Struct]]
-
-
-@cache
-def _list_fields(kind: type[Struct]) -> list[_Field]:
-    """List the fields of a Struct. msgspec.inspect would examine the fields of inner structs, too, which takes 14 ms
-    for the spec of an app."""
-    return [
-        _Field(
-            name=field.name,
-            default=field.default if field.default_factory is NODEFAULT else field.default_factory(),
-            is_reference=_is_reference(field.type),
-            structs=frozenset(_find_structs(field.type)),
-        )
-        for field in fields(kind)
-    ]
-
-
-def _is_reference(annotation: Any) -> bool:
-    return annotation == Reference or (
-        get_origin(annotation) in (Union, UnionType) and any(map(_is_reference, get_args(annotation)))
-    )
-
-
-def _find_structs(annotation: Any) -> Iterator[type[Struct]]:
-    if isinstance(annotation, type) and issubclass(annotation, Struct):
-        yield annotation
-    for part in get_args(annotation):
-        yield from _find_structs(part)
 
 
 def describe_unknown_level(level: int, what: str) -> str:

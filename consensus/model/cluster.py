@@ -21,8 +21,6 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
         unguarded: by name, the creation time of the apps and jobs that an older version may have run without their
             guards, and that may go on so (consensus/queries/isolation_needs.py).
-
-    No field may be added: see `TaskStatus`.
     """
 
     id: str

@@ -86,9 +86,6 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         port_map: container port → port at `ip_address`.
         image_architecture: the architecture of the image, if the node cannot run it.
         final: whether the task has ended and its restart policy does not start it again.
-
-    No field may be added: a struct of more than 15 fields is encoded with a longer header, also where the new field is
-    left out, and the rows would differ from those of released versions.
     """
 
     state: TaskState = TaskState.PENDING
@@ -174,8 +171,6 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
             `placement_message` or `status.message` says the same in words.
         containers: the statuses of the init containers and sidecars, by name. `status` is that of the main container.
             `HOLDER` is among them while `status` does not have the address of the replica's network.
-
-    No field may be added: see `TaskStatus`.
     """
 
     id: str

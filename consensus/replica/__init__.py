@@ -8,6 +8,7 @@ fingerprint.py    a replica's fingerprint
 follow.py         streams of events
 proposer.py       proposes commands at any node
 restoring.py      turns the state of a backup into the first state of a new cluster
+row_encoding.py   the bytes of a row, which stay the same when its struct gets more fields
 snapshot.py       the encoding of the whole state machine
 state_machine.py  the state machine, which applies the log's entries
 watch.py          waits for changes of the replica, without polling

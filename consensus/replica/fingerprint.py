@@ -13,15 +13,14 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Any
 
-import msgspec
 from msgspec import Struct
 
 from consensus.outcomes import AnyOutcome
+from consensus.replica.row_encoding import encode_stored
 from consensus.store.state import State
 
 HASH_BYTES = 16
 _MODULUS = 1 << (8 * HASH_BYTES)
-_encoder = msgspec.msgpack.Encoder()
 
 
 class Fingerprint(Struct, frozen=True):
@@ -34,7 +33,7 @@ class Fingerprint(Struct, frozen=True):
         """Return the fingerprint after the entry `data` was applied with `outcome`, which is None for a part but the
         last."""
         link = (self.chain, index, outcome, rows.to_bytes(HASH_BYTES, "little"))
-        chain = hashlib.blake2b(_encoder.encode(link), digest_size=HASH_BYTES)
+        chain = hashlib.blake2b(encode_stored(link), digest_size=HASH_BYTES)
         chain.update(data)
         return Fingerprint(rows, chain.digest())
 
@@ -44,7 +43,7 @@ def encode_row(table: str, key: Any, row: Struct) -> bytes:
 
     That of a spec includes its key, because the spec has no app and revision.
     """
-    return _encoder.encode((*key, row)) if table == "specs" else _encoder.encode(row)
+    return encode_stored((*key, row) if table == "specs" else row)
 
 
 def hash_row(table: str, encoded: bytes | memoryview) -> int:

@@ -18,7 +18,8 @@ from api.auth.reach import EVERYWHERE
 from api.catalog import all_routes
 from api.http.errors import Conflict
 from consensus import commands
-from consensus.log.features import LEVEL, _find_structs, _list_fields
+from consensus.log.features import LEVEL
+from consensus.log.struct_fields import find_structs, list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
 from consensus.model.job import JobSpec
@@ -81,7 +82,7 @@ CIFS = {**NFS, "type": "network", "filesystem": "cifs"}
 def inside(*roots: type) -> set[type]:
     found, waiting = set(roots), list(roots)
     while waiting:
-        new = {kind for field in _list_fields(waiting.pop()) for kind in field.structs} - found
+        new = {kind for field in list_fields(waiting.pop()) for kind in field.structs} - found
         found |= new
         waiting += new
     return found
@@ -104,7 +105,7 @@ def test_every_field_of_a_request_has_a_decision() -> None:
     """Requests for operations on nodes, as far as they are no specs. Their fields are in host_requests.txt."""
     prefixes = tuple(f"/{word}" for word in ON_NODES.split())
     bodies = [route.body for route in all_routes() if route.body is not None and route.path.startswith(prefixes)]
-    kinds = inside(*(kind for body in bodies for kind in _find_structs(body))) - RULES.keys()
+    kinds = inside(*(kind for body in bodies for kind in find_structs(body))) - RULES.keys()
     found = {f"{kind.__module__}.{kind.__name__}: {' '.join(sorted(kind.__struct_fields__))}" for kind in kinds}
     lines = Path(__file__).with_name("host_requests.txt").read_text().splitlines()
     decided = {line for line in lines if line and not line.startswith("#")}

@@ -62,6 +62,12 @@ _SERVICES = ("shared", "own")
 _PIPELINES = ("web", "docs")
 _USERS = ("u1", "u2", "u3")
 _TENANTS = ("red", "blue")
+_MESSAGES = (
+    *[""] * 4,
+    "nothing listens on 80 in web-1; it listens on 8080",
+    "nothing listens on 80 in web-1 yet; it listens on no TCP port",
+    "keeps crashing: restarted 2 times, last exited with code 1",
+)
 
 
 def random_command(rng: random.Random, state: State) -> c.AnyCommand:
@@ -155,6 +161,7 @@ def _status(rng: random.Random) -> TaskStatus:
         ip_address=rng.choice([None, "10.244.1.2", "10.244.1.3"]),
         service_health=rng.choice([None, None, *Health, {"shared": rng.choice(list(Health))}]),
         final=rng.random() < 0.1,
+        message=rng.choice(_MESSAGES),
     )
 
 

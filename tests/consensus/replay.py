@@ -5,6 +5,8 @@ As a program, it reads the entries from stdin, one per line in hexadecimal.
 
 from __future__ import annotations
 
+import os
+import subprocess
 import sys
 
 import msgspec
@@ -23,6 +25,20 @@ def replayed(entries: list[bytes]) -> list[str]:
         emitted = msgspec.json.encode(fsm.events.read_after(before)).decode()
         results.append(f"{fsm.fingerprint.chain.hex()} {emitted}")
     return results
+
+
+def replay_in_process(entries: list[bytes], **environment: str) -> list[str]:
+    """As `replayed`, in another process with more variables in its environment."""
+    done = subprocess.run(
+        [sys.executable, "-P", __file__],
+        input="\n".join(entry.hex() for entry in entries),
+        env={**os.environ, **environment},
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
 
 
 if __name__ == "__main__":

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 import msgspec
 import pytest
 
 from consensus.log import features
 from tests.consensus.entry_fields import Listed, fields, listed, problems
-
-RELEASED_LEVEL = 2
 
 
 class Inner(msgspec.Struct):
@@ -73,11 +69,3 @@ def test_a_field_added_later_needs_a_default(monkeypatch: pytest.MonkeyPatch):
     known = _known(1) | {str(field): Listed(2) for field in fields(Outer) if field.name == "inner"}
     (problem,) = problems(fields(Outer), known)
     assert "Outer.inner has no default: entries of before level 2 could not be read" in problem
-
-
-def test_no_struct_grows_beyond_the_short_header_of_msgpack():
-    """Beyond 15 fields, all rows are encoded in another way than by the release, also without the new field."""
-    known, now, released = listed(), Counter(field.kind for field in fields()), Counter[type]()
-    for field in fields():
-        released[field.kind] += known[str(field)].level <= RELEASED_LEVEL
-    assert not [kind for kind, count in now.items() if count > 15 >= released[kind] > 0]

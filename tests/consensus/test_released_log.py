@@ -1,22 +1,31 @@
 """The log of a released version produces the same state today, byte for byte.
 
 Nodes of both versions compare their fingerprints during a rolling upgrade, and the state of a node that differs is
-replaced. A single new field can change the encoding of a row even if the field is omitted: msgspec encodes structs
-of more than 15 fields with a longer header.
+replaced.
 """
 
 from __future__ import annotations
 
+import ast
 import json
+import random
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from consensus.commands import FoundCluster
+from consensus.log.entry import decode
+from consensus.log.features import compute_level
 from consensus.raft import offline
 from consensus.replica import snapshot
 from consensus.store.tables import TABLES
 from hivemind.recovery.offline import replay, replay_entries
 from tests import stored
+from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.random_commands import random_command
+from tests.consensus.replay import replay_in_process, replayed
+from tests.support.released import LAST_LEVEL, ROOT
 
 each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda path: path.name)
 
@@ -42,3 +51,33 @@ def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path)
     for state in (in_data_dir, stored.read_backup(stored.NEWEST).state):
         assert state.feature_level == stored.NEWEST_LEVEL
         assert [name for name in (*released, "specs") if not getattr(state, name)] == []
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_last_release_gets_the_same_from_random_commands(released_consensus: Path, seed: int) -> None:
+    """While a cluster is upgraded, nodes of both versions apply the same entries."""
+    rng, feed = random.Random(seed), Feed()
+    feed.accepted(FoundCluster(replace(CLUSTER, feature_level=LAST_LEVEL), ADMIN))
+    for _ in range(3000):
+        if compute_level(command := random_command(rng, feed.state)) <= LAST_LEVEL:
+            feed(command)
+    assert feed.state.feature_level == LAST_LEVEL
+    there = replay_in_process(feed.entries, PYTHONPATH=str(released_consensus))
+    for entry, one, other in zip(feed.entries, replayed(feed.entries), there, strict=True):
+        assert one == other, decode(entry)
+
+
+def list_texts(root: Path) -> set[str]:
+    """Return the phrases that applying an entry can put into its answer or into a row."""
+    texts = set()
+    for path in (root / "consensus/outcomes.py", *(root / "consensus/apply").glob("*.py")):
+        nodes = list(ast.walk(ast.parse(path.read_text())))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        constants = (node.value for node in nodes if isinstance(node, ast.Constant) and node not in docstrings)
+        texts |= {text for text in constants if isinstance(text, str) and " " in text}
+    return texts
+
+
+def test_the_texts_of_the_last_release_are_kept(released_consensus: Path) -> None:
+    """They are part of the fingerprint. Better wording needs a feature level: see consensus/apply/wording.py."""
+    assert list_texts(released_consensus) - list_texts(ROOT) == set()

@@ -6,30 +6,14 @@ ids of tasks that replace those of a removed node: they depend on the order in w
 
 from __future__ import annotations
 
-import os
 import random
-import subprocess
-import sys
 
 from consensus.log.entry import decode
 from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
-from tests.consensus.replay import replayed
+from tests.consensus.replay import replay_in_process, replayed
 
 STEPS = 4000
-
-
-def in_another_process(entries: list[bytes], hash_seed: int) -> list[str]:
-    done = subprocess.run(
-        [sys.executable, "-m", "tests.consensus.replay"],
-        input="\n".join(entry.hex() for entry in entries),
-        env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
-        capture_output=True,
-        text=True,
-        timeout=120,
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout.splitlines()
 
 
 def test_the_order_of_hashes_does_not_affect_the_state() -> None:
@@ -38,6 +22,6 @@ def test_the_order_of_hashes_does_not_affect_the_state() -> None:
         feed(random_command(rng, feed.state))
     here = replayed(feed.entries)
     for hash_seed in (1, 2):
-        there = in_another_process(feed.entries, hash_seed)
+        there = replay_in_process(feed.entries, PYTHONHASHSEED=str(hash_seed))
         for entry, one, other in zip(feed.entries, here, there, strict=True):
             assert one == other, decode(entry)

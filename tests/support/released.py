@@ -6,18 +6,44 @@ import io
 import subprocess
 import sys
 import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from types import ModuleType
 
 ROOT = Path(__file__).parents[2]
-RELEASES = {2: "4a334b3", 3: "0e92af48"}
+RELEASES = {2: "4a334b3", 3: "0e92af48", 4: "6de7d675"}
 """The released commits, by their feature levels."""
-RELEASE = RELEASES[2]
+LAST_LEVEL = max(RELEASES)
+LAST_RELEASE = RELEASES[LAST_LEVEL]
 
 
-def released_program(folder: Path, release: str = RELEASE) -> tuple[str, ...]:
-    """Unpack the release into `folder`, and return the command that runs its `hivemind`."""
-    archive = subprocess.run(["git", "-C", str(ROOT), "archive", release], capture_output=True, check=True)
+def unpack_release(folder: Path, release: str, *paths: str) -> Path:
+    """Unpack the release, or only some of its `paths`, into `folder`, and return that."""
+    archive = subprocess.run(["git", "-C", str(ROOT), "archive", release, *paths], capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(folder, filter="data")
+    return folder
+
+
+def released_program(folder: Path, release: str) -> tuple[str, ...]:
+    """Unpack the release into `folder`, and return the command that runs its `hivemind`."""
     # -P: import no modules from the working directory. Child processes such as shims inherit PYTHONPATH.
-    return ("env", f"PYTHONPATH={folder}", sys.executable, "-P", "-m", "hivemind")
+    return ("env", f"PYTHONPATH={unpack_release(folder, release)}", sys.executable, "-P", "-m", "hivemind")
+
+
+@contextmanager
+def import_released(folder: Path, package: str) -> Iterator[None]:
+    """Let imports of `package` find the release in `folder`. Afterwards, they find today's modules again."""
+
+    def take_modules() -> dict[str, ModuleType]:
+        return {name: sys.modules.pop(name) for name in list(sys.modules) if name.partition(".")[0] == package}
+
+    todays = take_modules()
+    sys.path.insert(0, str(folder))
+    try:
+        yield
+    finally:
+        sys.path.remove(str(folder))
+        take_modules()
+        sys.modules.update(todays)

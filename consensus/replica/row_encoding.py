@@ -1,0 +1,71 @@
+"""Encodes stored values, so that their bytes stay the same when a struct gets more fields.
+
+Nodes of two versions compare the hashes of their rows. msgspec chooses the header of a map by the number of fields that
+the struct declares, not by the number that it writes: one byte for up to 15, and three for more. So a sixteenth field
+would change all rows of its struct, also those that leave it out. Here, a struct has the short header whenever it
+writes at most 15 fields.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from functools import cache
+from typing import Any
+
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import force_setattr
+
+from consensus.log.struct_fields import list_fields, may_contain
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Deployment
+from consensus.model.job import JobSpec
+from consensus.model.node import Node, NodeFacts
+from consensus.model.side_container import SideContainer
+
+_ALWAYS_WIDE = frozenset({AppSpec, Deployment, JobSpec, Node, NodeFacts, SideContainer})
+"""The structs that released versions have stored with the long header, which they therefore keep."""
+_MOST_SHORT = 15
+_FIXMAP, _MAP_16 = 0x80, 0xDE
+_SHORT_HEADERS = {bytes((_MAP_16, 0, count)): bytes((_FIXMAP | count,)) for count in range(_MOST_SHORT + 1)}
+_encoder = msgspec.msgpack.Encoder()
+
+
+def encode_stored(value: Any) -> bytes:
+    """Return the msgpack encoding of a struct, or of a tuple with structs."""
+    return _encoder.encode(_shorten_headers(value))
+
+
+def _shorten_headers(value: Any) -> Any:
+    """Return `value` with the encodings of its grown structs in their places."""
+    if isinstance(value, Struct):
+        has_grown, holders = _plan(type(value))
+        original = value
+        for name, default in holders:
+            inner = getattr(original, name)
+            # msgspec recognises a default by its identity, and would write an equal copy.
+            if inner and inner is not default:
+                value = copy(value) if value is original else value
+                force_setattr(value, name, _shorten_headers(inner))
+        if not has_grown:
+            return value
+        data = _encoder.encode(value)
+        short = _SHORT_HEADERS.get(data[:3])
+        return Raw(data if short is None else short + data[3:])
+    if isinstance(value, (list, tuple, frozenset)):
+        return [_shorten_headers(item) for item in value]
+    if isinstance(value, dict):
+        return {key: _shorten_headers(item) for key, item in value.items()}
+    return value
+
+
+@cache
+def _plan(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
+    """Return whether `kind` has grown, and the names and defaults of its fields that may hold a grown struct."""
+    holders = [field for field in list_fields(kind) if may_contain(field.structs, _has_grown)]
+    return _has_grown(kind), [(field.name, field.default) for field in holders]
+
+
+def _has_grown(kind: type[Struct]) -> bool:
+    is_tagged = kind.__struct_config__.tag is not None
+    return len(kind.__struct_fields__) + is_tagged > _MOST_SHORT and kind not in _ALWAYS_WIDE

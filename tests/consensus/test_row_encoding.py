@@ -1,0 +1,150 @@
+"""Rows that the last release can store have the bytes that it gives them, however their structs have grown since."""
+
+import enum
+import random
+import types
+import typing
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec import Struct, field
+
+from consensus.log.struct_fields import find_structs
+from consensus.replica.fingerprint import encode_row
+from consensus.replica.row_encoding import encode_stored
+from tests.support.released import import_released
+
+_LIKE_A_HEADER = b"\xde\x00\x01"
+_LEAVES: Mapping[Any, list[Any]] = {
+    str: ["", "a", "Grüße"],
+    int: [0, 7, int.from_bytes(_LIKE_A_HEADER)],
+    float: [0.0, 1.5],
+    bool: [False, True],
+    bytes: [b"", _LIKE_A_HEADER],
+    types.NoneType: [None],
+    Any: [None, "a", {"a": [1]}],
+}
+list_fields = cache(msgspec.structs.fields)
+
+
+@dataclass
+class Release:
+    """The types of the rows that are part of the fingerprint, by table, and the function that encodes them."""
+
+    rows: dict[str, type[Struct]]
+    outcomes: tuple[type[Struct], ...]
+    encode_row: Callable[[str, Any, Struct], bytes]
+
+    def __repr__(self) -> str:
+        return "the last release"
+
+
+@pytest.fixture(scope="module")
+def release(released_consensus: Path) -> Release:
+    with import_released(released_consensus, "consensus"):
+        snapshot = import_module("consensus.replica.snapshot")
+        rows = {table: snapshot._ROW_TYPES[table] for table in sorted(snapshot._FINGERPRINTED)}
+        rows["specs"] = snapshot.AppSpec
+        outcomes = typing.get_args(snapshot.AnyOutcome)
+        # Annotations are resolved by the names of modules, so that must happen while these are the release's.
+        assert len(set(walk_structs(*rows.values(), *outcomes))) > len(rows)
+        return Release(rows, outcomes, snapshot.encode_row)
+
+
+def walk_structs(*kinds: type[Struct]) -> Iterator[type[Struct]]:
+    seen, waiting = set(kinds), list(kinds)
+    while waiting:
+        yield (kind := waiting.pop())
+        new = {inner for each in list_fields(kind) for inner in find_structs(each.type)} - seen
+        seen |= new
+        waiting += new
+
+
+def make_twins(kind: Any, rng: random.Random) -> tuple[Any, Any]:
+    """Return a random value of a type of the release, and the same value made of today's structs."""
+    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if origin is typing.Annotated:
+        return make_twins(arguments[0], rng)
+    if origin in (typing.Union, types.UnionType):
+        return make_twins(rng.choice(arguments), rng)
+    if origin in (dict, Mapping):
+        items = [(make_twins(arguments[0], rng)[0], make_twins(arguments[1], rng)) for _ in range(rng.randrange(3))]
+        return {key: old for key, (old, _) in items}, {key: new for key, (_, new) in items}
+    if origin is not None and origin is not typing.Literal:
+        is_fixed = origin is tuple and ... not in arguments
+        pairs = [make_twins(each, rng) for each in (arguments if is_fixed else arguments[:1] * rng.randrange(3))]
+        collect = origin if origin in (tuple, frozenset) else list
+        return collect(old for old, _ in pairs), collect(new for _, new in pairs)
+    if isinstance(kind, type) and issubclass(kind, Struct):
+        share = rng.choice((0.0, 0.3, 0.3, 1.0))
+        chosen = [each for each in list_fields(kind) if each.required or rng.random() < share]
+        values = {each.name: make_twins(each.type, rng) for each in chosen}
+        olds, news = ({name: pair[side] for name, pair in values.items()} for side in (0, 1))
+        return kind(**olds), find_todays(kind)(**news)
+    if isinstance(kind, enum.EnumType):
+        member = rng.choice(list(kind))
+        return member, find_todays(kind)(member.value)
+    value = rng.choice(arguments or _LEAVES[kind])
+    return value, value
+
+
+def find_todays(kind: type) -> Any:
+    return getattr(import_module(kind.__module__), kind.__name__)
+
+
+@given(seed=st.integers(0, 2**32))
+@settings(max_examples=60)
+def test_rows_and_outcomes_have_the_bytes_of_the_last_release(release: Release, seed: int):
+    rng = random.Random(seed)
+    for table, kind in release.rows.items():
+        old, new = make_twins(kind, rng)
+        assert encode_row(table, ("web", 1), new) == release.encode_row(table, ("web", 1), old), new
+    for kind in release.outcomes:
+        old, new = make_twins(kind, rng)
+        assert encode_stored((b"", new)) == msgspec.msgpack.encode((b"", old)), new
+
+
+def define_holder(width: int, *, tag: bool) -> tuple[type[Struct], type[Struct]]:
+    """Return a struct of `width` numbers, and a struct that holds it in every way."""
+    options = {"frozen": True, "omit_defaults": True}
+    inner = msgspec.defstruct("Inner", [(f"f{i}", int, 0) for i in range(width)], tag=tag, **options)
+    ways = [
+        ("one", inner, inner()),
+        ("maybe", inner | None, None),
+        ("row", tuple[inner, ...], ()),
+        ("by_name", dict[str, list[inner]], field(default_factory=dict)),
+    ]
+    return inner, msgspec.defstruct("Holder", ways, **options)
+
+
+@pytest.mark.parametrize("tag", [False, True])
+@given(
+    numbers=st.dictionaries(st.integers(0, 13).map("f{}".format), st.integers(0, 2**24)),
+    ways=st.sets(st.sampled_from(["one", "maybe", "row", "by_name"])),
+    width=st.integers(15, 20),
+)
+@settings(max_examples=40)
+def test_a_struct_that_grows_keeps_its_bytes(tag: bool, numbers: dict[str, int], ways: set[str], width: int):
+    def make(width: int) -> Struct:
+        inner, holder = define_holder(width, tag=tag)
+        value = inner(**numbers)
+        held = {"one": value, "maybe": value, "row": (value, value), "by_name": {"a": [value]}}
+        return holder(**{way: held[way] for way in ways})
+
+    assert encode_stored(make(width)) == msgspec.msgpack.encode(make(14))
+
+
+@pytest.mark.parametrize("count", [15, 16, 17])
+def test_a_row_with_many_fields_comes_back_whole(count: int):
+    inner, holder = define_holder(17, tag=False)
+    row = holder(one=inner(*range(1, count + 1)))
+    assert msgspec.msgpack.decode(encode_stored(row), type=holder) == row
+    assert isinstance(row.one, inner), "the row itself is unchanged"
