@@ -14,8 +14,7 @@ from api.http.proxies import came_by_domain, find_client_address, find_client_sc
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
 from api.interfaces.installer import Installer
-from consensus.commands import ReportCloudMachine
-from consensus.queries.machine_progress import STAGES, describe_progress, find_reporting_machine
+from consensus.queries.machine_progress import STAGES, find_reporting_machine, plan_progress
 from runtime.user_urls import Network
 
 SCRIPT = "/install"
@@ -75,9 +74,7 @@ async def record_progress(deps: Deps, request: Request, trusted_proxies: Sequenc
     machine = find_reporting_machine(deps.replica.state, stage=stage, text=text, proof=proof)
     if machine is None:
         raise PermissionDenied("proof: expected a keyed hash by the join token of a cloud machine")
-    if message := describe_progress(machine, stage, text):
-        await deps.proposer.propose(
-            ReportCloudMachine(name=machine.name, operation=machine.operation, phase=machine.phase, message=message)
-        )
+    if (report := plan_progress(deps.replica.state, machine, STAGES[stage], text)) is not None:
+        await deps.proposer.propose(report)
     address = find_client_address(request.scope, trusted_proxies)
     return make_reply(200, address.encode(), "text/plain; charset=utf-8", {"Cache-Control": "no-store"})

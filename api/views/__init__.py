@@ -26,6 +26,7 @@ env.py             hides the values of environment variables
 fields.py          copies the fields that two Structs have in common
 health_counts.py   the numbers of healthy and unhealthy nodes, containers and services
 on_demand.py       a mapping that makes only the values that are asked for
+findings.py        the findings about a container
 slow_start.py      how long a replica's closed port is awaited, and what to do meanwhile
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 """

@@ -14,6 +14,7 @@ from api.views.container import (
     ResourcesView,
     health_word,
     is_node_restarting,
+    list_observed_findings,
     mount_views,
     out_of_sight,
     port_views,
@@ -25,6 +26,7 @@ from api.views.container import (
 )
 from api.views.deployment import deployment_message
 from api.views.fields import same_fields
+from api.views.findings import FindingView
 from api.views.guard_warnings import warn_of_replicas
 from api.views.image_scan import ImageScanView, scans_of_app
 from api.views.image_update import ImageCheckView, describe_image_check
@@ -34,7 +36,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
 from consensus.model.devices import GpuCount
-from consensus.model.findings import is_about_ports
+from consensus.model.findings import ABOUT_PORTS
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import known_digest
@@ -134,7 +136,8 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     Attributes:
         health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
         unchecked: whether it serves without a check, so that its health was not observed; left out if not.
-        message: why it does not run.
+        message: why it does not run, for people.
+        findings: what its node has found, for programs.
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
         retired: whether it is being removed; left out if not.
@@ -145,6 +148,7 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     status: str
     health: str
     message: str
+    findings: list[FindingView]
     restart_count: int
     started_at: str | None
     revision: int | None
@@ -162,6 +166,7 @@ def _container(state: State, task: Task) -> AppContainer:
         health=Health.HEALTHY.value if health == Health.NONE else health,
         unchecked=health == Health.NONE,
         message=why(state, task),
+        findings=list_observed_findings(state, task, task.status),
         restart_count=task.status.restart_count,
         started_at=time_or_none(task.status.started_at_s),
         revision=revision_number(state, task),
@@ -313,7 +318,7 @@ def _has_failed(task: Task) -> bool:
 
 def _is_held_up(task: Task) -> bool:
     """Whether a running replica is between two crashes, or does not listen on its ports."""
-    return task.status.keeps_crashing or is_about_ports(task.status.message)
+    return task.status.keeps_crashing or task.status.find(*ABOUT_PORTS) is not None
 
 
 def _status(state: State, app: App, tasks: Sequence[Task]) -> str:

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from api.interfaces.cloud_instance import FoundInstances, Instance
 from consensus.encoding.timestamp import format_utc
-from consensus.model.cloud_machine import CloudMachine, MachinePhase
+from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineStage
 from consensus.store.state import State
 
 
@@ -22,6 +22,8 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
         managed: whether the cluster has created it. Others can only be listed.
         node_id: the node that it has become; null if it has not joined.
         pool: the node pool that it belongs to.
+        stage: how far it is on its way to a node: ``installing``, ``install_failed``, ``installed`` or ``joined``;
+            null before its first report, and if the cluster has not created it.
         message: why it failed, or what it waits for.
     """
 
@@ -39,6 +41,7 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
     managed: bool
     node_id: str | None
     pool: str
+    stage: str | None
     message: str
 
 
@@ -80,6 +83,7 @@ def instance_item(
     """`machine`: the row of an instance that the cluster has created."""
     words = {MachinePhase.FAILED: "failed", MachinePhase.DELETING: "deleting"}
     joined = machine is not None and machine.node_id in state.nodes
+    stage = MachineStage.JOINED if joined else None if machine is None else machine.find_stage()
     return CloudInstanceItem(
         id=instance.id,
         name=instance.name if machine is None else machine.name,
@@ -95,5 +99,6 @@ def instance_item(
         managed=machine is not None,
         node_id=machine.node_id if machine is not None and joined else None,
         pool="" if machine is None else machine.pool,
+        stage=None if stage is None else stage.value,
         message=trouble if machine is None else machine.message or trouble,
     )

@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.fields import same_fields
+from api.views.findings import FindingView, list_finding_views
 from api.views.slow_start import describe_port_wait
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec, Port
@@ -86,6 +87,7 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
     health: str
     restart_count: int
     message: str
+    findings: list[FindingView]
     exit_code: int | None
     started_at: str | None
     finished_at: str | None
@@ -99,6 +101,8 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
             revision.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
         retired: whether it is being removed.
+        message: the reason for its state, for people.
+        findings: what its node has found in the main container, for programs.
     """
 
     id: str
@@ -112,6 +116,7 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
     retired: bool
     status: str
     message: str
+    findings: list[FindingView]
     node_id: str | None
     engine_id: str | None
     created_at: str
@@ -175,6 +180,11 @@ def why(state: State, task: Task) -> str:
     return (task.message or task.placement_message) + describe_port_wait(state, task)
 
 
+def list_observed_findings(state: State, task: Task, status: TaskStatus) -> list[FindingView]:
+    """Return the findings in the `status` of one of the task's containers; none while its node cannot report."""
+    return list_finding_views(status) if status.message and not out_of_sight(state, task) else []
+
+
 def port_views(ports: list[Port], task: Task | None = None) -> list[PortView]:
     port_map = task.status.port_map if task is not None else {}
     return [
@@ -225,6 +235,7 @@ def container_item(state: State, task: Task) -> ContainerItem:
         retired=task.desired_state is DesiredState.REMOVED,
         status=status_word(state, task),
         message=why(state, task),
+        findings=list_observed_findings(state, task, status),
         node_id=task.node_id,
         engine_id=status.engine_id,
         created_at=format_utc(task.created_at_s),
@@ -267,6 +278,7 @@ def _replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
             health=UNKNOWN if out_of_sight(state, task) else status.worst_health.value,
             restart_count=status.restart_count,
             message=status.message,
+            findings=list_observed_findings(state, task, status),
             exit_code=status.exit_code,
             started_at=time_or_none(status.started_at_s),
             finished_at=time_or_none(status.finished_at_s),

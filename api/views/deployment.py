@@ -102,6 +102,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         current_replicas: the replicas of the target that serve now.
+        awaits: ``promotion`` or ``winner`` while it waits for that decision of a user; otherwise null.
     """
 
     id: str
@@ -111,6 +112,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
     current_replicas: int
     target_replicas: int
     message: str
+    awaits: str | None
     failed_replicas: list[FailedReplicaItem] = []
 
 
@@ -218,6 +220,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
     pending = deployment.status is DeploymentStatus.PENDING
     replicas = deployment.replicas if app is None or not pending else app.spec.replicas
     back = deployment.status in (DeploymentStatus.ROLLING_BACK, DeploymentStatus.ROLLED_BACK)
+    message, awaits = _describe_progress(state, app, deployment, now_s)
     return DeploymentProgress(
         id=deployment.id,
         status=deployment.status.value,
@@ -225,7 +228,8 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
         total_steps=steps_of(deployment.strategy, replicas) if pending else deployment.total_steps,
         current_replicas=_current_replicas(state, deployment),
         target_replicas=deployment.previous_replicas if back else deployment.replicas,
-        message=deployment_message(state, app, deployment, now_s),
+        message=message,
+        awaits=awaits,
         failed_replicas=_failed_replicas(deployment),
     )
 
@@ -238,36 +242,42 @@ def _current_replicas(state: State, deployment: Deployment) -> int:
 
 def deployment_message(state: State, app: App | None, deployment: Deployment, now_s: float) -> str:
     """The progress of a deployment, and what delays it."""
+    return _describe_progress(state, app, deployment, now_s)[0]
+
+
+def _describe_progress(state: State, app: App | None, deployment: Deployment, now_s: float) -> tuple[str, str | None]:
+    """Return `message` and `awaits` of `DeploymentProgress`."""
     if deployment.status is DeploymentStatus.PENDING:
-        return "Not executed yet"
+        return "Not executed yet", None
     if deployment.status is DeploymentStatus.COMPLETED:
-        return "Deployment completed"
+        return "Deployment completed", None
     if app is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
-        return deployment.message
-    return _in_progress(state, app, deployment, measure_progress(state, app, deployment, now_s))
+        return deployment.message, None
+    return _describe_step(state, app, deployment, measure_progress(state, app, deployment, now_s))
 
 
-def _in_progress(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
+def _describe_step(state: State, app: App, deployment: Deployment, seen: Progress) -> tuple[str, str | None]:
     strategy = deployment.strategy
     if deployment.step == 0 or (deployment.promoted and deployment.run_of_hook("post") is not None):
-        return deployment.message
+        return deployment.message, None
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"
     if isinstance(strategy, Simple) and deployment.step == 1 and not deployment.promoted:
-        return "Stopping the old replicas"
+        return "Stopping the old replicas", None
     if seen.counted < seen.wanted:
         hindered = describe_hindrance(app, deployment, seen) or _describe_unready(state, app, deployment, seen)
         if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
             # If old replicas stop first, there is no new one yet that could say so.
             hindered = sentence(AwaitsApps(tuple(awaited)))
-        return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else "")
+        return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:
-        return f"Watching all replicas: {counts}"
+        return f"Watching all replicas: {counts}", None
     if strategy.manual and deployment.approved_step < deployment.step:
-        what = "the name of the winner" if isinstance(strategy, ABTesting) else "promotion"
-        return f"Waiting for {what}: {counts}"
+        if isinstance(strategy, ABTesting):
+            return f"Waiting for the name of the winner: {counts}", "winner"
+        return f"Waiting for promotion: {counts}", "promotion"
     if isinstance(strategy, BlueGreen):
-        return f"Switching traffic: {counts}"
-    return f"Watching step {deployment.step} of {deployment.total_steps}: {counts}"
+        return f"Switching traffic: {counts}", None
+    return f"Watching step {deployment.step} of {deployment.total_steps}: {counts}", None
 
 
 def _describe_unready(state: State, app: App, deployment: Deployment, seen: Progress) -> str:

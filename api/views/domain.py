@@ -14,7 +14,7 @@ from api.views.certificate import certificate_item
 from api.views.on_demand import OnDemand
 from consensus.model.app import App
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.findings import is_about_ports, names_closed_port
+from consensus.model.findings import ABOUT_PORTS
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
@@ -175,7 +175,7 @@ def _serving(state: State, app: App, route: HttpRoute) -> int:
     """The number of replicas that get the route's requests, without those that were seen not to listen on its port."""
     port = app.spec.port_of(route) or 0
     tasks = filter(state.takes_traffic, state.list_app_tasks(app.name))
-    return sum(not names_closed_port(task.status.message, port) for task in tasks)
+    return sum(not task.status.is_port_closed(port) for task in tasks)
 
 
 def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
@@ -183,7 +183,7 @@ def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
     for app, route in routed:
         if route.redirect is None and not _serving(state, app, route):
             tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
-            closed = min((task.status.message for task in tasks if is_about_ports(task.status.message)), default="")
+            closed = min((task.status.message for task in tasks if task.status.find(*ABOUT_PORTS)), default="")
             yield f"app {short(app.name)!r} has no replica that serves" + (f": {closed}" if closed else "")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.deployment import DeploymentStatus
-from consensus.model.findings import is_about_slow_start, names_other_ports
+from consensus.model.findings import FindingKind
 from consensus.model.namespace import short
 from consensus.model.task import Task, TaskState
 from consensus.queries.progress import FAILURE_OUTCOMES
@@ -18,7 +18,8 @@ def describe_port_wait(state: State, task: Task) -> str:
     The time is an estimate: the progress of other replicas postpones it, and an idle program fails sooner.
     """
     status, app = task.status, state.apps.get(task.app)
-    if app is None or not (task.wanted and status.state is TaskState.RUNNING and is_about_slow_start(status.message)):
+    finding = status.find(FindingKind.SLOW_START)
+    if app is None or finding is None or not (task.wanted and status.state is TaskState.RUNNING):
         return ""
     until_s, outcome = (status.started_at_s or task.created_at_s) + READY_WITHIN_S, "it is unready"
     deployment = state.find_deployment(app)
@@ -27,7 +28,7 @@ def describe_port_wait(state: State, task: Task) -> str:
         strategy = deployment.strategy
         deadline_s = max(deployment.step_at_s, task.created_at_s) + strategy.progress_deadline_s
         # The node's patience ends a rollout only if the program listens elsewhere.
-        until_s = min(until_s, deadline_s) if names_other_ports(status.message) else deadline_s
+        until_s = min(until_s, deadline_s) if finding.listening else deadline_s
         outcome = f"the update {FAILURE_OUTCOMES[strategy.failure_action]}"
     logs = f"`hivemind logs {short(app.name)} -n {app.spec.namespace}`"
     return (

@@ -15,6 +15,7 @@ from consensus.commands import (
     ReportCloudMachine,
     UpdateCloudProvider,
 )
+from consensus.log.features import FINDINGS
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventType
@@ -114,6 +115,7 @@ def report_machine(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
             instance_id=command.instance_id or machine.instance_id,
             zone=command.zone or machine.zone,
             message=command.message or machine.message,
+            stage=command.stage or machine.stage,
         ),
     )
     return Done()
@@ -127,6 +129,8 @@ def delete_machine(draft: Draft, command: DeleteCloudMachine) -> AnyOutcome:
         draft.delete(CloudMachine, machine.name)
         return Done()
     _revoke_token(draft, machine)
+    if command.failed and draft.state.feature_level >= FINDINGS:
+        machine = replace(machine, failure=command.reason)
     _put(
         draft,
         replace(

@@ -139,6 +139,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.certificate import Certificate
+from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.dependency import Dependency
@@ -159,6 +160,7 @@ from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
+from consensus.model.task import TaskStatus
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsDevice, AwaitsMove
@@ -219,6 +221,8 @@ ORDERED_PUSHES = 4
 """From this level on, a webhook that arrives out of order begins a run with the head of the branch."""
 GIT_STACKS = 4
 """From this level on, a pipeline can deploy a stack."""
+FINDINGS = 5
+"""From this level on, tasks have findings, cloud machines a stage, and closed domains their reasons."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -457,6 +461,11 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (EmailTarget, "oauth2"): 4,
     (Certificate, "directory"): 4,
     (IssueCertificate, "directory"): 4,
+    (TaskStatus, "findings"): FINDINGS,
+    (NodeCondition, "domains"): FINDINGS,
+    (CloudMachine, "stage"): FINDINGS,
+    (CloudMachine, "failure"): FINDINGS,
+    (ReportCloudMachine, "stage"): FINDINGS,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {

@@ -10,7 +10,8 @@ engine_support.py    which settings the process engine cannot honour
 app.py               apps; app_spec.py: their specs
 job.py               jobs; run.py: their runs; schedule.py: cron schedules
 task.py              tasks: replicas of apps and attempts of runs; wait.py: why a placed task cannot start yet
-findings.py          closed ports and crash loops, in the messages of tasks
+findings.py          what a node has found in a container, such as a closed port or a crash loop
+older_messages.py    recovers state from the sentences of older nodes
 deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
 autoscale.py         autoscaling by CPU use
 dependency.py        the order in which apps start

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct, field
 
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
+from consensus.model.older_messages import read_machine_failure, read_machine_stage
 
 MACHINE_LABEL = "hivemind.machine"
 POOL_LABEL = "hivemind.pool"
@@ -29,6 +30,15 @@ class MachinePhase(enum.StrEnum):
     CREATED = "created"
     FAILED = "failed"
     DELETING = "deleting"
+
+
+class MachineStage(enum.StrEnum):
+    """How far a created machine is on its way to a node, by its own reports. After a failure it tries again."""
+
+    INSTALLING = "installing"
+    INSTALL_FAILED = "install_failed"
+    INSTALLED = "installed"
+    JOINED = "joined"
 
 
 class MachineSpec(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -81,6 +91,8 @@ class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
         message: why it failed or is deleted, or what it waits for.
         force: whether it is deleted even if its node still has containers.
         failed: whether it then stays as a failed machine for a day.
+        stage: None before its first report, and below feature level 5; see `find_stage`.
+        failure: why it has failed, while `message` also says what its deletion waits for; "" below feature level 5.
     """
 
     name: MachineName
@@ -97,6 +109,17 @@ class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     force: bool = False
     failed: bool = False
+    stage: MachineStage | None = None
+    failure: str = ""
+
+    def find_stage(self) -> MachineStage | None:
+        """Return the stage, also of a machine that has reported to an older node."""
+        stage = self.stage or read_machine_stage(self.message)
+        return MachineStage(stage) if stage else None
+
+    def describe_failure(self) -> str:
+        """Return why a `failed` machine has failed, without a full stop."""
+        return (self.failure or read_machine_failure(self.message)).rstrip(".")
 
     @property
     def counts(self) -> bool:

@@ -43,11 +43,18 @@ class ConditionKind(enum.StrEnum):
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`message` gives the cause, such as the engine's error or the closed ports. `since_s` is Unix time."""
+    """Something that is wrong with a node.
+
+    Attributes:
+        message: the cause, such as the engine's error or the closed ports.
+        since_s: Unix time.
+        domains: for DOMAINS_CLOSED, the reason for each domain, and for all under ""; empty below feature level 5.
+    """
 
     kind: ConditionKind
     message: str
     since_s: float = 0.0
+    domains: dict[str, str] = field(default_factory=dict)
 
 
 class Taint(Struct, frozen=True, omit_defaults=True):

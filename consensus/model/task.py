@@ -12,9 +12,10 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from consensus.model.findings import is_about_crashes, is_about_wrong_port
+from consensus.model.findings import ABOUT_PORTS, FindingKind, Findings, TaskFinding
 from consensus.model.namespace import short
-from consensus.model.wait import Wait, wait_in
+from consensus.model.older_messages import read_findings, read_wait
+from consensus.model.wait import Wait
 
 HOLDER = "_network"
 """The name of the container that holds a replica's network. Users' names do not begin with an underscore."""
@@ -86,6 +87,8 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         port_map: container port → port at `ip_address`.
         image_architecture: the architecture of the image, if the node cannot run it.
         final: whether the task has ended and its restart policy does not start it again.
+        findings: what `message` says, for programs; see `list_findings`. None without a message, and below feature
+            level 5.
     """
 
     state: TaskState = TaskState.PENDING
@@ -103,6 +106,20 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     started_at_s: float | None = None
     finished_at_s: float | None = None
     final: bool = False
+    findings: Findings | None = None
+
+    def list_findings(self) -> Findings:
+        """Return the findings, also of a status that an older node has reported."""
+        return read_findings(self.message) if self.findings is None else self.findings
+
+    def find(self, *kinds: FindingKind) -> TaskFinding | None:
+        """Return the first finding of one of these kinds, or None."""
+        return next((each for each in self.list_findings() if each.kind in kinds), None) if self.message else None
+
+    def is_port_closed(self, port: int) -> bool:
+        """Return whether the node has seen that nothing listens on the container's `port`."""
+        finding = self.find(*ABOUT_PORTS)
+        return finding is not None and any(first <= port <= last for first, last in finding.ports)
 
     @property
     def worst_health(self) -> Health:
@@ -117,12 +134,12 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def has_wrong_port(self) -> bool:
         """Whether the program has started, and listens elsewhere than its routes or published ports lead."""
-        return self.state is TaskState.RUNNING and is_about_wrong_port(self.message)
+        return self.state is TaskState.RUNNING and self.find(FindingKind.WRONG_PORT) is not None
 
     @property
     def keeps_crashing(self) -> bool:
         """Whether the container runs between two crashes, as far as its last runs show."""
-        return self.state is TaskState.RUNNING and is_about_crashes(self.message)
+        return self.state is TaskState.RUNNING and self.find(FindingKind.CRASH_LOOP) is not None
 
     @property
     def health_by_service(self) -> Mapping[str, Health]:
@@ -221,7 +238,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def wait(self) -> Wait | None:
         """Why the task does not start although a node fits; for rows of older versions read from the message."""
-        return self.waits_for or wait_in(self.placement_message if self.node_id is None else self.status.message)
+        return self.waits_for or read_wait(self.placement_message if self.node_id is None else self.status.message)
 
     @property
     def ended(self) -> bool:

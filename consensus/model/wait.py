@@ -1,7 +1,7 @@
 """Why a task that a node would take cannot start there yet.
 
 Programs decide by the types, users read the text that `sentence` makes of them. The types are stored since feature
-level 3; older versions stored only the text, from which `wait_in` recovers the type.
+level 3; older versions stored only the text, from which older_messages.py recovers the type.
 """
 
 from __future__ import annotations
@@ -94,16 +94,3 @@ def _describe(app: AwaitedApp) -> str:
     if not app.needed:
         return f"app {app.name}, which does not exist"
     return f"app {app.name} ({app.ready} of {app.needed} {app.condition})"
-
-
-def wait_in(message: str) -> Wait | None:
-    """Parse the message of a version before feature level 3; None if it describes no wait.
-
-    The apps of `AwaitsApps` are left out, because no decision depends on them.
-    """
-    if not message.startswith(_WAITS_FOR):
-        return None
-    for beginning, kind in ((_END, AwaitsWriter), (_ROOM, AwaitsRoom)):
-        if message.startswith(beginning):
-            return kind(message.removeprefix(beginning).partition(",")[0])
-    return AwaitsApps(())

@@ -13,6 +13,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.http_route import WILDCARD, HttpRoute, wildcard_of
 from consensus.model.node import ConditionKind, Node, NodeStatus
+from consensus.model.older_messages import read_domain_problems
 from consensus.model.setting import section_of
 from consensus.store import lookups
 from consensus.store.state import State
@@ -106,18 +107,10 @@ def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
 
 
 def find_domain_problem(state: State, node: Node, domain: str) -> str:
-    """Return why `node` does not answer `domain`; "" if it does.
-
-    Its daemon reports all problems as one condition. Those of a single domain begin with its name.
-    """
+    """Return why `node` does not answer `domain`; "" if it does."""
     if node.status is not NodeStatus.READY:
         return f"the node is {node.status}"
-    condition = node.condition(ConditionKind.DOMAINS_CLOSED)
-    for problem in () if condition is None else condition.message.split("; "):
-        name, colon, reason = problem.partition(": ")
-        if name == domain:
-            return reason
-        # The node may still report a domain that was deleted.
-        if not colon or " " in name:
-            return problem
-    return ""
+    if (condition := node.condition(ConditionKind.DOMAINS_CLOSED)) is None:
+        return ""
+    reasons = condition.domains or read_domain_problems(condition.message)
+    return reasons.get("") or reasons.get(domain, "")

@@ -1,17 +1,26 @@
-"""What a new cloud machine reports about its installation, as the message of its row. Pure."""
+"""What a new cloud machine reports about its installation. Pure."""
 
 from __future__ import annotations
 
 import hmac
 
-from consensus.model.cloud_machine import CloudMachine, MachinePhase
+from consensus.commands import ReportCloudMachine
+from consensus.log.features import FINDINGS
+from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineStage
 from consensus.store.state import State
 
-STARTED = "it is installing Hivemind"
-FAILED = "its installation failed"
-INSTALLED = "it has installed Hivemind"
-STAGES = {"started": STARTED, "failed": FAILED, "installed": INSTALLED}
-"""The words of the request → how the message begins."""
+STAGES = {
+    "started": MachineStage.INSTALLING,
+    "failed": MachineStage.INSTALL_FAILED,
+    "installed": MachineStage.INSTALLED,
+}
+"""By the words of the request."""
+_MESSAGES = {
+    MachineStage.INSTALLING: "it is installing Hivemind",
+    MachineStage.INSTALL_FAILED: "its installation failed",
+    MachineStage.INSTALLED: "it has installed Hivemind",
+    MachineStage.JOINED: "it has joined",
+}
 
 
 def find_reporting_machine(state: State, *, stage: str, text: str, proof: str) -> CloudMachine | None:
@@ -26,13 +35,24 @@ def find_reporting_machine(state: State, *, stage: str, text: str, proof: str) -
     return None
 
 
-def describe_progress(machine: CloudMachine, stage: str, text: str) -> str:
-    """Return the machine's new message; "" if the report changes nothing."""
+def plan_progress(state: State, machine: CloudMachine, stage: MachineStage, text: str) -> ReportCloudMachine | None:
+    """Return the command that stores a machine's own report; None if the report changes nothing."""
     if machine.phase is not MachinePhase.CREATED or machine.node_id:
-        return ""
+        return None
     # The machine tries again and again, and the last error says more than that.
-    if stage == "started" and machine.message.startswith(FAILED):
-        return ""
+    if stage is MachineStage.INSTALLING and machine.find_stage() is MachineStage.INSTALL_FAILED:
+        return None
+    report = make_stage_report(state, machine, stage, text)
+    return None if report.message == machine.message else report
+
+
+def make_stage_report(state: State, machine: CloudMachine, stage: MachineStage, text: str = "") -> ReportCloudMachine:
+    """Return the command that moves a machine to `stage`. `text` comes from the machine, such as its error."""
     words = " ".join("".join(each if each.isprintable() else " " for each in text).split())
-    message = f"{STAGES[stage]}: {words}" if words else STAGES[stage]
-    return "" if message == machine.message else message
+    return ReportCloudMachine(
+        name=machine.name,
+        operation=machine.operation,
+        phase=machine.phase,
+        message=f"{_MESSAGES[stage]}: {words}" if words else _MESSAGES[stage],
+        stage=stage if state.feature_level >= FINDINGS else None,
+    )

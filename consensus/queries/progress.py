@@ -7,7 +7,6 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
-from consensus.model.findings import names_closed_port
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import has_ended, must_complete
@@ -130,8 +129,8 @@ def describe_closed_route(state: State, app: App, deployment: Deployment) -> str
     """Return the message of a replica that listens elsewhere than a route that the deployment has added; "" if none."""
     ports = list_added_route_ports(state, app, deployment)
     statuses = (task.status for task in _list_wanted(state, app, deployment)) if ports else ()
-    messages = (status.message for status in statuses if status.has_wrong_port)
-    return min((text for text in messages if any(names_closed_port(text, port) for port in ports)), default="")
+    wrong = (status for status in statuses if status.has_wrong_port)
+    return min((status.message for status in wrong if any(map(status.is_port_closed, ports))), default="")
 
 
 def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:

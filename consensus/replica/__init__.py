@@ -1,5 +1,6 @@
 """One node's replica: applies entries, takes snapshots, and proposes commands.
 
+attempts.py       proposes the commands that the daemon makes by itself, once or until they are answered
 challenges.py     what the cluster answers to ACME servers before they issue a certificate
 dropping.py       removes one row from a state outside the log, for a row that ends every daemon
 events.py         the last 10,000 events

@@ -12,8 +12,9 @@ from msgspec import Struct
 
 from api.interfaces.exports import ExportStatus
 from consensus.commands import RecordSentAlerts
-from consensus.log.errors import ConsensusError
+from consensus.encoding.digest import digest_row
 from consensus.model.alert_receiver import AlertReceiver
+from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.alerting.notice import Notice, next_end_of_silence_s, notice_for
@@ -23,7 +24,7 @@ from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.containment import explain
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
@@ -91,29 +92,24 @@ class AlertNotifier:
 
     async def _lead(self, _term: int) -> None:
         """Serves each receiver in a task of its own, so that none waits for another."""
-        served: dict[str, tuple[AlertReceiver, trio.CancelScope]] = {}
         self._leads = True
         try:
             async with trio.open_nursery() as nursery:
+                workers, receivers = Workers(nursery), self._fsm.state.alert_receivers
                 while True:
-                    receivers = self._fsm.state.alert_receivers
-                    for name, (receiver, scope) in list(served.items()):
-                        if receivers.get(name) != receiver:
-                            scope.cancel()
-                            del served[name]
-                            self._problems.pop(name, None)
-                    for name, receiver in receivers.items():
-                        if name not in served:
-                            served[name] = (receiver, scope := trio.CancelScope())
-                            nursery.start_soon(self._serve, receiver, scope)
+                    before, receivers = receivers, self._fsm.state.alert_receivers
+                    for name in [name for name in self._problems if receivers.get(name) != before.get(name)]:
+                        del self._problems[name]
+                    workers.update(
+                        {
+                            (name, digest_row(receiver)): (f"receiver {name}", partial(self._send_notices, receiver))
+                            for name, receiver in receivers.items()
+                        }
+                    )
                     await self._fsm.wait_for_change(alert_receivers=receivers)
         finally:
             self._leads = False
             self._problems.clear()
-
-    async def _serve(self, receiver: AlertReceiver, scope: trio.CancelScope) -> None:
-        with scope:
-            await keep_running(f"receiver {receiver.name}", partial(self._send_notices, receiver))
 
     async def _send_notices(self, receiver: AlertReceiver) -> None:
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
@@ -168,14 +164,7 @@ class AlertNotifier:
         command = RecordSentAlerts(
             receiver=receiver.name, begun=notice.begun, ended=[alert.id for alert in notice.ended]
         )
-        while True:
-            try:
-                await self._proposer.propose(command)
-            except ConsensusError as error:
-                log.info("sent_alerts_not_recorded", receiver=receiver.name, reason=str(error))
-                await trio.sleep(self._pace.retry_s)
-            else:
-                return
+        await insist(self._proposer, command)
 
     def _failed(self, name: str, reason: str) -> None:
         if name not in self._problems:

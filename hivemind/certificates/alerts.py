@@ -11,7 +11,7 @@ from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import in_command, short
 from consensus.queries.certificates import CertificateChoice, list_used_keys
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alerts
 
 UPLOADED_S = 14 * 86_400.0
 """How long before their end uploaded certificates raise an alert, if they live long enough."""
@@ -22,12 +22,9 @@ _PATIENCE = 2
 
 def plan(state: State, choice: CertificateChoice, now_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
     """Raise, update and resolve the alerts about all certificates that routes use. `now_s`: Unix time."""
-    keys = list_used_keys(state, choice)
-    raised = {subject for kind, subject in (alert.topic for alert in state.alerts.values()) if kind is _KIND}
-    for key in sorted(keys | raised):
-        row = state.certificates.get(key) if key in keys else None
-        problem = None if row is None else _problem(row, now_s)
-        yield from update(state, _KIND, key, problem, now_s, refresh=True)
+    rows = (state.certificates[key] for key in list_used_keys(state, choice) if key in state.certificates)
+    problems = {(_KIND, row.name): problem for row in rows if (problem := _problem(row, now_s)) is not None}
+    return match_alerts(state, [_KIND], problems, now_s)
 
 
 def next_s(rows: Iterable[Certificate], now_s: float) -> float:

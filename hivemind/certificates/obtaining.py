@@ -28,6 +28,7 @@ from consensus.model.domain_settings import OWN_CA, DomainSettings
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
 from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
@@ -97,7 +98,7 @@ class CertificateKeeper:
         self._raft = raft
         self._keys = keys
         self._sources = sources
-        self._accounts = Accounts(fsm, keys, sources, self._propose)
+        self._accounts = Accounts(fsm, keys, sources, self._record_step)
         self._rng = rng
         self._now_s = now_s
         self._pace = pace or Pace()
@@ -126,10 +127,7 @@ class CertificateKeeper:
                 todo = await trio.to_thread.run_sync(agenda, self._fsm.state, now_s)
                 planned_s = trio.current_time() - begun
                 for command in todo.commands:
-                    try:
-                        await self._proposer.propose(command)
-                    except ConsensusError as error:
-                        log.info("certificate_not_requested", reason=str(error))
+                    if not (await try_command(self._proposer, command)).is_answered:
                         await trio.sleep(1.0)
                 for name in (name for name in todo.due if name not in busy):
                     # A domain and its wildcard share their DNS record, which some providers replace whole.
@@ -159,10 +157,7 @@ class CertificateKeeper:
             is_lost = row.issued is not None and row.issued.data_key in lost
             # A further request would end the pause after a failure.
             if is_lost and row.source != "uploaded" and not row.renewal_asked:
-                try:
-                    await self._proposer.propose(RenewCertificate(name))
-                except ConsensusError as error:
-                    log.info("certificate_not_renewed", certificate=name, reason=str(error))
+                await try_command(self._proposer, RenewCertificate(name))
 
     async def _follow_server(self) -> None:
         """Asks the ACME server when to renew its certificates. It names an earlier time if it has to revoke them."""
@@ -247,7 +242,7 @@ class CertificateKeeper:
             pause_s = 0.0
         log.warning("certificate_failed", certificate=name, reason=str(error), retry_in_s=round(pause_s))
         order = None if has_ended else row.order
-        await self._propose(ReportOrder(name=name, order=order, failure=str(error), retry_at_s=now_s + pause_s))
+        await self._record_step(ReportOrder(name=name, order=order, failure=str(error), retry_at_s=now_s + pause_s))
 
     def _row(self, name: str) -> Certificate:
         row = self._fsm.state.certificates.get(name)
@@ -255,7 +250,8 @@ class CertificateKeeper:
             raise _Overtaken(f"certificate {name!r} was deleted or uploaded meanwhile")
         return row
 
-    async def _propose(self, command: AnyCommand) -> None:
+    async def _record_step(self, command: AnyCommand) -> None:
+        """Store a step of an order. Raises _Overtaken and ConsensusError, which end the order in different ways."""
         outcome = (await self._proposer.propose(command)).outcome
         if isinstance(outcome, Refusal):
             raise _Overtaken(outcome.message)
@@ -285,7 +281,7 @@ class CertificateKeeper:
             except AcmeError as error:
                 if not await self._accounts.replace_if_lost(client, settings, error):
                     raise
-        await self._propose(ReportOrder(name=name))
+        await self._record_step(ReportOrder(name=name))
         async with self._accounts.client(settings) as client:
             await self._order(name, client, settings)
 
@@ -307,7 +303,7 @@ class CertificateKeeper:
         # Who has an ACME server of their own knows its CA.
         issued, data_key = sealed(self._keys, replace(found, remark=_OF_CLUSTER if source == "cluster" else ""))
         recorded = directory if self._fsm.state.feature_level >= CERTIFICATE_DIRECTORIES else ""
-        await self._propose(IssueCertificate(name, source, issued, data_key, recorded))
+        await self._record_step(IssueCertificate(name, source, issued, data_key, recorded))
         until = datetime.fromtimestamp(issued.not_after_s, UTC)
         log.info("certificate_issued", certificate=name, issuer=issued.issuer, until=until.isoformat())
 
@@ -369,7 +365,7 @@ class CertificateKeeper:
             data_key=value.data_key.id,
             answers=await answers(client, placed),
         )
-        await self._propose(ReportOrder(name=name, order=order, data_key=value.data_key))
+        await self._record_step(ReportOrder(name=name, order=order, data_key=value.data_key))
         return order, key
 
 

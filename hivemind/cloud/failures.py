@@ -10,10 +10,9 @@ import ipaddress
 from api.interfaces.cloud_instance import Instance
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.cloud_machine import CloudMachine, Joining, MachinePhase
-from consensus.queries import machine_progress
+from consensus.model.cloud_machine import CloudMachine, Joining, MachinePhase, MachineStage
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alerts
 
 PATIENCE_S = 30.0
 """A user who waits for the machine gets the error as the answer, and the machine is forgotten at once."""
@@ -23,18 +22,13 @@ DELETED_WITHIN_S = 1800.0
 
 def plan(state: State, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
     """`wall_s`: Unix time."""
+    kind = AlertKind.MACHINE_FAILED
     problems = {
-        machine.name: Problem(Severity.WARNING, f"cloud-machine/{machine.name}", f"machine {machine.name}: {words}")
-        for machine in state.cloud_machines.values()
+        (kind, name): Problem(Severity.WARNING, f"cloud-machine/{name}", f"machine {name}: {words}")
+        for name, machine in state.cloud_machines.items()
         if (words := _describe_problem(machine, wall_s)) is not None
     }
-    topics = (alert.topic for alert in state.alerts.values())
-    raised = {subject for kind, subject in topics if kind is AlertKind.MACHINE_FAILED}
-    return [
-        command
-        for name in sorted(raised | problems.keys())
-        for command in update(state, AlertKind.MACHINE_FAILED, name, problems.get(name), wall_s, refresh=True)
-    ]
+    return list(match_alerts(state, [kind], problems, wall_s))
 
 
 def _describe_problem(machine: CloudMachine, wall_s: float) -> str | None:
@@ -53,12 +47,13 @@ def explain_missing_node(machine: CloudMachine, joining: Joining, instance: Inst
     if instance.state not in ("running", "unknown"):
         return f"the provider shows it as {instance.state}"
     no_way_out = "" if instance.public_ip else ". It has no public address, so its network needs NAT to get packages"
-    if machine.message.startswith(machine_progress.FAILED):
+    stage = machine.find_stage()
+    if stage is MachineStage.INSTALL_FAILED:
         return machine.message.rstrip(".") + no_way_out
-    if machine.message == machine_progress.STARTED:
+    if stage is MachineStage.INSTALLING:
         return f"its installation began, and did not end{no_way_out}"
-    if machine.message == machine_progress.INSTALLED:
-        return f"{machine.message}, but no node has admitted it. It must reach {', '.join(joining.members)}"
+    if stage is MachineStage.INSTALLED:
+        return f"it has installed Hivemind, but no node has admitted it. It must reach {', '.join(joining.members)}"
     causes = [f"it has not reported to any node. It must reach {', '.join(joining.servers)}"]
     if all(_is_private(member.rpartition(":")[0].strip("[]")) for member in joining.members):
         causes.append("These addresses are private, so `network` must be the nodes' network, or have a route to it")

@@ -28,12 +28,13 @@ from consensus.commands import (
     ReportCloudMachine,
     SetMaintenance,
 )
-from consensus.model.cloud_machine import CloudMachine, MachinePhase
+from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineStage
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import Node
 from consensus.queries import machine_progress
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.volume_moves import list_mirrored
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -41,7 +42,7 @@ from hivemind.cloud import failures
 from hivemind.cloud.driver import BrokenMachine, Driver, Order
 from hivemind.cloud.pools.spare import data_on, volumes_on
 from hivemind.cloud.user_data import cloud_config, join_script
-from hivemind.orchestrator.leading import try_command, while_leading
+from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.restarts import keep_running
@@ -102,7 +103,7 @@ class CloudMachines:
         pace: Pace | None = None,
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer, loop="cloud machines")
+        self._try = partial(try_command, proposer)
         self._raft = raft
         self._driver = driver
         self._token = token
@@ -179,7 +180,7 @@ class CloudMachines:
             except _Retry:
                 wait_s = pauses.next_s()
             with trio.move_on_after(wait_s):
-                while _stage(self._row(first)) == _stage(row):
+                while _select_inputs(self._row(first)) == _select_inputs(row):
                     await self._changed.wait()
 
     async def _step(self, row: CloudMachine, task: _Task) -> float:
@@ -195,7 +196,7 @@ class CloudMachines:
             case MachinePhase.FAILED:
                 left_s = row.phase_since_s + self._pace.remember_s - self._now_s()
                 if left_s <= 0:
-                    await self._propose(DeleteCloudMachine(name=row.name))
+                    await self._record(DeleteCloudMachine(name=row.name))
                 return max(0.0, left_s)
 
     async def _create(self, row: CloudMachine, task: _Task) -> None:
@@ -219,7 +220,7 @@ class CloudMachines:
             raise
         except BrokenMachine as error:
             log.warning("cloud_machine_broken", machine=row.name, reason=str(error))
-            await self._propose(DeleteCloudMachine(name=row.name, reason=str(error), failed=True))
+            await self._record(DeleteCloudMachine(name=row.name, reason=str(error), failed=True))
             await self._report(row, MachinePhase.DELETING, error.instance)
             return
         except CloudRefusal as error:
@@ -234,8 +235,8 @@ class CloudMachines:
         log.info("cloud_machine_created", machine=row.name, instance=found.id)
 
     async def _joined(self, row: CloudMachine, task: _Task) -> float:
-        if row.node_id and row.message.startswith(tuple(machine_progress.STAGES.values())):
-            await self._report(row, row.phase, message="it has joined")
+        if row.node_id and row.find_stage() not in (None, MachineStage.JOINED):
+            await self._record(machine_progress.make_stage_report(self._fsm.state, row, MachineStage.JOINED))
         if row.joining is None or row.node_id:
             return float("inf")
         left_s = row.joining.until_s - self._now_s()
@@ -247,10 +248,10 @@ class CloudMachines:
         except CloudError as error:
             cause = f"{row.message or 'it has not reported to any node'}, and its state is unknown: {error}"
         # It may have joined, or been deleted, while the provider was asked.
-        if _stage(self._row(row)) == _stage(row):
+        if _select_inputs(self._row(row)) == _select_inputs(row):
             minutes = round((row.joining.until_s - row.created_at_s) / 60)
             reason = f"the machine did not join within {minutes} min: {cause}"
-            await self._propose(DeleteCloudMachine(name=row.name, reason=reason, failed=True))
+            await self._record(DeleteCloudMachine(name=row.name, reason=reason, failed=True))
         return 0.0
 
     async def _delete(self, row: CloudMachine, task: _Task) -> float:
@@ -268,14 +269,14 @@ class CloudMachines:
                 log.info("cloud_machine_is_gone", machine=row.name)
             return self._pace.look_s
         if node is not None:
-            await self._propose(RemoveNode(node_id=node.id, force=True))
+            await self._record(RemoveNode(node_id=node.id, force=True))
         if instance is not None:
             # A deletion may still fail, and the machine is billed until it is gone.
             return self._pace.look_s
         if row.failed:
-            await self._report(row, MachinePhase.FAILED, message=_find_failure(row))
+            await self._report(row, MachinePhase.FAILED, message=row.describe_failure())
         else:
-            await self._propose(ForgetCloudMachine(name=row.name, operation=row.operation))
+            await self._record(ForgetCloudMachine(name=row.name, operation=row.operation))
         log.info("cloud_machine_deleted", machine=row.name)
         return 0.0
 
@@ -294,7 +295,7 @@ class CloudMachines:
             return row.node_id in self._raft.voters
         progress = measure_drain_progress(state, node)
         if progress is None and node.holds_tasks:
-            await self._propose(SetMaintenance(node_id=node.id, enable=True, drain=True))
+            await self._record(SetMaintenance(node_id=node.id, enable=True, drain=True))
             return True
         if progress is not None and progress.remaining and node.holds_tasks:
             first, count = progress.remaining[0], sum(bool(each.task_id) for each in progress.remaining)
@@ -362,7 +363,7 @@ class CloudMachines:
     async def _report(
         self, row: CloudMachine, phase: MachinePhase, instance: Instance | None = None, *, message: str = ""
     ) -> None:
-        await self._propose(
+        await self._record(
             ReportCloudMachine(
                 name=row.name,
                 operation=row.operation,
@@ -376,15 +377,15 @@ class CloudMachines:
     async def _note(self, row: CloudMachine, message: str) -> None:
         """Shows users what the machine waits for. The reason why one has failed stays before that."""
         if row.failed:
-            message = f"{_find_failure(row)}.{_NOT_DELETED}{message}"
+            message = f"{row.describe_failure()}.{_NOT_DELETED}{message}"
         if message != row.message:
             await self._try(
                 ReportCloudMachine(name=row.name, operation=row.operation, phase=row.phase, message=message)
             )
 
-    async def _propose(self, command: AnyCommand) -> None:
+    async def _record(self, command: AnyCommand) -> None:
         """Raises _Retry if it is not committed. A refusal means that the row has changed, which the next step sees."""
-        if await self._try(command) is None:
+        if not (await self._try(command)).is_answered:
             raise _Retry
 
 
@@ -411,12 +412,7 @@ def _refuse_loss(data: str) -> None:
         raise CloudRefusal(f"{data}: move or delete that, or delete the machine by force")
 
 
-def _find_failure(row: CloudMachine) -> str:
-    """Return the message of a failed machine without what its deletion has waited for."""
-    return row.message.partition(_NOT_DELETED)[0].rstrip(".")
-
-
-def _stage(row: CloudMachine | None) -> tuple[object, ...] | None:
+def _select_inputs(row: CloudMachine | None) -> tuple[object, ...] | None:
     """What the next step depends on."""
     return None if row is None else (row.phase, row.force, row.node_id)
 

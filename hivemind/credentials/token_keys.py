@@ -16,9 +16,9 @@ from nacl.exceptions import CryptoError
 
 from api.deps import TOKEN_LIFETIME_S
 from consensus.commands import RotateTokenKey
-from consensus.log.errors import ConsensusError, Unavailable
+from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
-from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
@@ -102,12 +102,5 @@ class TokenKeyRotation:
             previous_until_s=self._now_s() + TOKEN_LIFETIME_S,
             in_place_of=cluster.token_key_sealed,
         )
-        try:
-            outcome = (await self._proposer.propose(command)).outcome
-        except ConsensusError as error:
-            log.info("token_key_not_rotated", reason=str(error))
-            return
-        if isinstance(outcome, Refusal):
-            log.info("token_key_not_rotated", reason=outcome.message)
-        else:
+        if (await try_command(self._proposer, command)).is_accepted:
             log.info("token_key_rotated")

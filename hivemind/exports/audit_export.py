@@ -10,22 +10,19 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 import msgspec
-import structlog
 import trio
 
 from api.routes.audit import audit_item
 from consensus.commands import MarkAuditExport
-from consensus.log.errors import ConsensusError
 from consensus.log.features import EXPORTED_AUDIT
 from consensus.model.audit import AUDIT_EXPORT, AuditRecord, ExportMark
+from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
 from runtime.container_access import LogLine
-
-log = structlog.get_logger()
 
 BATCH = 500
 GATHER_S = 1.0
@@ -68,14 +65,7 @@ class AuditExport:
                 await trio.sleep(GATHER_S)
 
     async def _store(self, mark: ExportMark) -> None:
-        while True:
-            try:
-                await self._proposer.propose(MarkAuditExport(mark))
-            except ConsensusError as error:
-                log.info("audit_export_waits", reason=str(error))
-                await trio.sleep(GATHER_S)
-            else:
-                return
+        await insist(self._proposer, MarkAuditExport(mark))
 
 
 def _make_part(record: AuditRecord) -> LogPart:

@@ -12,11 +12,10 @@ import structlog
 import trio
 
 from consensus.commands import RemoveNode, SetMaintenance
-from consensus.log.errors import ConsensusError
-from consensus.outcomes import Refusal
 from consensus.queries.addresses import list_departing
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -137,15 +136,9 @@ class Leaving:
     async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> None:
         # The leader refuses the proposals of a removed node, such as the repetition of one whose answer came late.
         while self._node_id not in self._fsm.state.removed_nodes:
-            try:
-                committed = await self._proposer.propose(command)
-            except ConsensusError as error:
-                log.warning("leaving_delayed", reason=str(error))
-                await trio.sleep(_RETRY_S)
-                continue
-            if isinstance(committed.outcome, Refusal):
-                log.warning("leaving_refused", command=type(command).__name__, reason=committed.outcome.message)
-            return
+            if (await try_command(self._proposer, command)).is_answered:
+                return
+            await trio.sleep(_RETRY_S)
 
     async def _until_empty(self) -> None:
         while True:

@@ -8,11 +8,12 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from consensus.commands import AddNode, AnyCommand, SetNodeStatus, StartNode
+from consensus.commands import AddNode, SetNodeStatus, StartNode
 from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeFacts, NodeStatus
-from consensus.outcomes import AnyOutcome, Refusal
+from consensus.outcomes import Refusal
 from consensus.raft import RaftError, RaftNode
+from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from hivemind.cluster.addresses import AddressBook
 from hivemind.lifecycle.errors import StartupError
@@ -73,24 +74,18 @@ class Presence:
             StartupError: the cluster refuses this node.
         """
         if isinstance(steps, StartAsFounder):
-            await self._until_agreed(steps.command)
+            await insist(self._proposer, steps.command)
         if isinstance(steps, StartAsFounder | StartFromBackup):
-            await self._until_agreed(AddNode(node_id=self._node_id, facts=self._facts))
+            await insist(self._proposer, AddNode(node_id=self._node_id, facts=self._facts))
         # Clients choose among the ready nodes, and connect to them at once.
         await serving.wait()
-        outcome = await self._until_agreed(StartNode(node_id=self._node_id, boot_id=self._boot_id, facts=self._facts))
+        outcome = await insist(
+            self._proposer, StartNode(node_id=self._node_id, boot_id=self._boot_id, facts=self._facts)
+        )
         if isinstance(outcome, Refusal):
             raise StartupError(f"the cluster does not take this node back: {outcome.message}")
         await trio.to_thread.run_sync(first_steps_done)
         log.info("node_ready", node=self._node_id, leader=self._raft.leader_id)
-
-    async def _until_agreed(self, command: AnyCommand) -> AnyOutcome:
-        while True:
-            try:
-                return (await self._proposer.propose(command)).outcome
-            except ConsensusError as error:
-                log.warning("waiting_for_leader", reason=str(error))
-                await trio.sleep(_RETRY_S)
 
     async def announce_restart(self) -> None:
         """Hands over the leadership, and asks the cluster to keep this node's tasks here for the restart grace."""

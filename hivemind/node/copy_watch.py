@@ -5,25 +5,22 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 
-import structlog
 import trio
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.log.errors import ConsensusError
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.namespace import short
 from consensus.model.volume_copy import live_id
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.volume_copies import is_away
 from consensus.queries.volume_groups import merge_policies
+from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.volumes.mirrors.node import NodeMirrors
 from runtime.volumes.mirrors.sender import Link
-
-log = structlog.get_logger()
 
 CHECK_INTERVAL_S = 2.0
 REFRESH_S = 60.0
@@ -47,7 +44,7 @@ def plan(
         # A link that has only just begun has not shown yet that the copy has recovered.
         if cause or (link.delivered is not None and not link.problem):
             problem = _describe(group, link.node_id, cause) if cause else None
-            yield from update(
+            yield from match_alert(
                 state, _KIND, live_id(group.volumes[0], link.node_id), problem, time.time(), refresh=refresh
             )
 
@@ -91,8 +88,4 @@ class CopyWatch:
             commands = list(plan(self._fsm.state, self._mirrors.list_links(), now_s, refresh=now_s >= refresh_at_s))
             if commands:
                 refresh_at_s = now_s + REFRESH_S
-            try:
-                for command in commands:
-                    await self._proposer.propose(command)
-            except ConsensusError as error:
-                log.info("volume_alert_delayed", reason=str(error))
+            await try_commands(self._proposer, commands)

@@ -57,9 +57,7 @@ class FactKeeper:
         def due(node: Node) -> ReportFacts | None:
             return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
 
-        self._reporter = NodeReporter(
-            node_id, boot_id, fsm, proposer, what="facts", due=due, changed=self._refresh_when_outdated
-        )
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._refresh_when_outdated)
 
     async def run(self) -> None:
         """Until cancelled."""

@@ -8,22 +8,18 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-import structlog
 import trio
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.log.errors import ConsensusError
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
-from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.backoff import Backoff
 from runtime.supervision.failures import Failure, Failures
-
-log = structlog.get_logger()
 
 _UNITS_NAMED = 3
 _PAUSE_S = 1.0
@@ -67,7 +63,7 @@ class FailureReporter:
             if self._node_id not in self._fsm.state.nodes:
                 await self._fsm.wait_for_change(nodes=self._fsm.state.nodes)
             elif commands := list(self._plan(self._fsm.state)):
-                if await self._propose(commands):
+                if await try_commands(self._proposer, commands):
                     pauses.reset()
                 await trio.sleep(pauses.next_s())
             else:
@@ -78,7 +74,7 @@ class FailureReporter:
         raised = {part for node_id, part in list_failing_parts(state.alerts.values()) if node_id == self._node_id}
         for part in sorted(raised | problems.keys()):
             subject = name_subject(self._node_id, part)
-            yield from update(state, AlertKind.PART_FAILED, subject, problems.get(part), time.time(), refresh=True)
+            yield from match_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), time.time())
 
     def _word_problems(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:
         node = f"node {self._node_id}"
@@ -97,16 +93,3 @@ class FailureReporter:
             )
             problems[SAFE_MODE] = Problem(Severity.CRITICAL, resource, message)
         return problems
-
-    async def _propose(self, commands: Sequence[RaiseAlert | ResolveAlert]) -> bool:
-        """Return whether the cluster has accepted all commands."""
-        for command in commands:
-            try:
-                outcome = (await self._proposer.propose(command)).outcome
-            except ConsensusError as error:
-                log.info("part_report_delayed", reason=str(error))
-                return False
-            if isinstance(outcome, Refusal):
-                log.info("part_report_delayed", reason=outcome.message)
-                return False
-        return True

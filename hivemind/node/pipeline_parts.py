@@ -21,7 +21,7 @@ from runtime.pipelines.logs import READ_LOG, RunLogs
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.poller import POLL_ONCE, PipelinePoller
 from runtime.pipelines.poster import Poster
-from runtime.pipelines.runner import PipelineRunner, insist
+from runtime.pipelines.runner import PipelineRunner, record_progress
 from runtime.pipelines.tools import Tools
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
@@ -86,7 +86,7 @@ def _tools(
         limits=images.step_limits,
         architectures=architectures,
         secret=secrets.value,
-        report=partial(insist, core.proposer),
+        report=partial(record_progress, core.proposer),
         rollout=rollout,
         needs_scan=needs_scan,
         scan=images.scans.scan,

@@ -10,19 +10,18 @@ import structlog
 import trio
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.log.errors import ConsensusError
 from consensus.log.features import ALERT_KINDS_SINCE
-from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import is_pooled, live_id
-from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy, is_away, list_full_volumes
+from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.engine.errors import EngineError
 from runtime.node.disks import Disk
 from runtime.supervision.containment import collect
@@ -58,12 +57,12 @@ def describe_space(
         where, step = "on its server", "delete files in it, or give it more space on the server"
     else:
         where, step = "on its disk", "delete files in it, free or enlarge that disk, or move the data to another node"
-    message = (
+    headline = (
         f"volume {volume.namespace}/{short(volume.name)}{f', used by {named},' if named else ''}"
-        f" is {'full' if is_full else 'nearly full'} on node {node_id}: {disk} {where}; {step}"
-        " (`hivemind help disk-space` has the steps)"
+        f" is {'full' if is_full else 'nearly full'} on node {node_id}"
     )
-    return Problem(Severity.CRITICAL if is_full else Severity.WARNING, f"volume/{volume.name}", message)
+    message = f"{headline}: {disk} {where}; {step} (`hivemind help disk-space` has the steps)"
+    return Problem(Severity.CRITICAL if is_full else Severity.WARNING, f"volume/{volume.name}", message, headline)
 
 
 def plan(
@@ -84,14 +83,9 @@ def plan(
             copy = find_live_copy(state, name, node_id)
             pooled = copy is not None and is_pooled(copy.engine_name)
             problem = describe_space(volume, node_id, users, disk, raised=alert is not None, pooled=pooled)
-        is_news = alert is not None and problem is not None and _cut_figures(alert) != _cut_figures(problem)
-        return update(state, _KIND, subject, problem, time.time(), refresh=refresh or is_news)
+        return match_alert(state, _KIND, subject, problem, time.time(), refresh=refresh)
 
     return collect("volume", sorted(disks), plan_volume)
-
-
-def _cut_figures(about: Alert | Problem) -> str:
-    return about.message.partition(": ")[0]
 
 
 class VolumeWatch:
@@ -138,14 +132,7 @@ class VolumeWatch:
         refresh = trio.current_time() >= self._refresh_at_s
         if refresh:
             self._refresh_at_s = trio.current_time() + REFRESH_S
-        for command in plan(state, self._node_id, writers, self._space.disks, refresh=refresh):
-            try:
-                outcome = (await self._proposer.propose(command)).outcome
-            except ConsensusError as error:
-                log.info("volume_alert_delayed", reason=str(error))
-                return
-            if isinstance(outcome, Refusal):
-                log.info("volume_alert_delayed", reason=outcome.message)
+        await try_commands(self._proposer, plan(state, self._node_id, writers, self._space.disks, refresh=refresh))
 
     async def _choose(self, state: State, watched: Mapping[str, Sequence[Task]]) -> None:
         """Ask the engine for the volumes' directories, but only after a change that can have given them other ones."""

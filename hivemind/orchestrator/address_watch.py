@@ -10,16 +10,16 @@ from collections.abc import Callable, Iterator, Mapping
 import structlog
 import trio
 
-from consensus.commands import AnnounceHolder, AnyCommand, ResolveAlert
-from consensus.log.errors import ConsensusError
+from consensus.commands import AnnounceHolder, AnyCommand
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus, name_nodes
 from consensus.queries.addresses import list_candidates
+from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.addresses.listeners import AddressChanges
@@ -53,12 +53,7 @@ class Observer:
     def plan(self, state: State, answers: Answers, now_s: float, wall_s: float) -> list[AnyCommand]:
         """Return the commands for one round of answers. `wall_s` is Unix time."""
         rows, before, self._since_s = list_watched(state), self._since_s, {}
-        watched = {row.address for row in rows}
-        commands: list[AnyCommand] = [
-            ResolveAlert(alert.id)
-            for _, alert in sorted(state.alerts.items())
-            if alert.kind in _KINDS and alert.subject not in watched
-        ]
+        commands: list[AnyCommand] = [*resolve_alerts(state, _KINDS, kept={row.address for row in rows})]
         for row in rows:
             found = {node_id: each[row.address] for node_id, each in answers.items() if row.address in each}
             holders = sorted(node_id for node_id, status in found.items() if status.held)
@@ -70,7 +65,7 @@ class Observer:
                     self._since_s[kind, row.address] = since_s = before.get((kind, row.address), now_s)
                     if now_s - since_s < LASTING_S:
                         continue
-                commands += update(state, kind, row.address, problem, wall_s, refresh=True)
+                commands += match_alert(state, kind, row.address, problem, wall_s)
         return commands
 
 
@@ -126,11 +121,7 @@ class AddressWatch:
         while True:
             changed, answers = self._changes.watch(), await self._ask()
             commands = observer.plan(self._fsm.state, answers, trio.current_time(), self._wall_s())
-            try:
-                for command in commands:
-                    await self._proposer.propose(command)
-            except ConsensusError as error:
-                log.info("address_report_delayed", reason=str(error))
+            await try_commands(self._proposer, commands)
             if commands or list_watched(self._fsm.state):
                 await trio.sleep(LOOK_S)
             else:

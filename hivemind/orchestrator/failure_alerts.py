@@ -8,9 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from msgspec import Struct
-from msgspec.structs import replace
-
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
@@ -25,7 +22,7 @@ from consensus.queries.volume_groups import list_unwatched_copies
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator import job_alerts
-from hivemind.orchestrator.alerts import raise_alert
+from hivemind.orchestrator.alerts import Problem, match_alert, match_alerts
 from runtime.supervision.containment import collect
 
 _OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND)
@@ -50,14 +47,6 @@ _LOOPS_FROM = 2
 _REASONS = 3
 
 
-class Problem(Struct, frozen=True):
-    """The content of an alert."""
-
-    severity: Severity
-    resource: str
-    message: str
-
-
 def plan(
     state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = True, recheck: bool = True
 ) -> list[RaiseAlert | ResolveAlert]:
@@ -72,15 +61,14 @@ def plan(
         if failing is None and app is not None and not _is_steady(state, app, wall_s):
             failing = _raised_problem(state, AlertKind.APP_FAILING, name)
         failed_rollout = None if app is None else _rollout_problem(state, app)
-        yield from update(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
-        yield from update(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
-        yield from update(state, AlertKind.DATA_LEFT_BEHIND, name, _data_problem(state, name), wall_s, refresh=refresh)
+        yield from match_alert(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
+        yield from match_alert(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
+        yield from match_alert(
+            state, AlertKind.DATA_LEFT_BEHIND, name, _data_problem(state, name), wall_s, refresh=refresh
+        )
 
     commands = collect("app", sorted({*apps, *(apps_with_alerts(state) if recheck else ())}), plan_app)
-    problems = dict(_node_problems(state))
-    raised = {(kind, alert.topic[1]) for kind in _OF_NODES for alert in state.list_alerts(kind)}
-    for kind, node_id in sorted(raised | problems.keys()):
-        commands += update(state, kind, node_id, problems.get((kind, node_id)), wall_s, refresh=refresh)
+    commands += match_alerts(state, _OF_NODES, dict(_node_problems(state)), wall_s, refresh=refresh)
     # Each node resolves the alerts about its own parts, unless it is gone.
     for node_id, part in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)):
         if node_id not in state.nodes:
@@ -97,34 +85,6 @@ def apps_with_alerts(state: State) -> Iterator[str]:
     """The names of apps with an alert; once for each of their alerts."""
     for kind in _OF_APPS:
         yield from (state.alerts[key].topic[1] for key in state.get_members(lookups.ALERTS_BY_KIND, kind))
-
-
-def update(
-    state: State, kind: AlertKind, subject: str, problem: Problem | None, wall_s: float, *, refresh: bool
-) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Make the alert match `problem`; None resolves it.
-
-    If the problem becomes critical, a new alert replaces the old one. A raised alert does not become less severe.
-    """
-    alert = state.alerts.get(kind.id_of(subject))
-    critical = problem is not None and problem.severity is Severity.CRITICAL
-    if alert is not None and (problem is None or (critical and alert.severity is not Severity.CRITICAL)):
-        yield ResolveAlert(alert.id)
-        alert = None
-    if problem is None:
-        return
-    if alert is None:
-        yield raise_alert(
-            state,
-            kind,
-            subject,
-            severity=problem.severity,
-            resource=problem.resource,
-            message=problem.message,
-            wall_s=wall_s,
-        )
-    elif refresh and alert.message != problem.message:
-        yield RaiseAlert(replace(alert, message=problem.message))
 
 
 def _raised_problem(state: State, kind: AlertKind, subject: str) -> Problem | None:

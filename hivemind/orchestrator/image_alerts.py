@@ -13,7 +13,7 @@ from consensus.model.app import App
 from consensus.model.image_scan import scan_key
 from consensus.queries.image_policy import describe_findings, filter_findings, list_images, list_policies
 from consensus.store.state import State
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.supervision.containment import contained
 
 _KIND = AlertKind.VULNERABLE_IMAGE
@@ -27,7 +27,7 @@ def plan(state: State, apps: Collection[str], wall_s: float) -> list[RaiseAlert 
         with contained(f"app {name}"):
             app = state.apps.get(name)
             problem = None if app is None else _problem(state, app, wall_s)
-            commands += update(state, _KIND, name, problem, wall_s, refresh=True)
+            commands += match_alert(state, _KIND, name, problem, wall_s)
     return commands
 
 

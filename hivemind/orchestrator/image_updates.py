@@ -11,20 +11,21 @@ import trio
 
 from api.deps import ImageUnresolved, ResolveImage
 from consensus.commands import DeployNewImages, RaiseAlert, RecordImageCheck, ResolveAlert
-from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.image import pinned
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.model.namespace import in_command
 from consensus.model.quantity import duration_s
-from consensus.outcomes import Refusal
 from consensus.queries.image_policy import list_policies
 from consensus.queries.image_updates import list_due_images, list_new_images, list_watched
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.orchestrator.agenda import Agenda
-from hivemind.orchestrator.leading import try_command, while_leading
+from hivemind.orchestrator.alerts import Problem, match_alert
+from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.container_access import GatewayError
 from runtime.supervision.containment import contained
@@ -56,7 +57,7 @@ class ImageWatcher:
         wall_s: Callable[[], float],
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer, loop="image updates")
+        self._try = partial(try_command, proposer)
         self._raft = raft
         self._resolve = resolve
         self._scan = scan
@@ -90,10 +91,10 @@ class ImageWatcher:
             await self._try(await self._look_up(state, app))
         elif due := list_due_images(state, app):
             await self._scan_all(due, app.spec.namespace)
-            outcome = await self._try(DeployNewImages(name))
+            attempt = await self._try(DeployNewImages(name))
             state = self._fsm.state
-            if isinstance(outcome, Refusal) and name in state.apps and list_due_images(state, state.apps[name]):
-                await self._try(RecordImageCheck(name, check.images, f"the update was refused: {outcome.message}"))
+            if attempt.is_refused and name in state.apps and list_due_images(state, state.apps[name]):
+                await self._try(RecordImageCheck(name, check.images, f"the update was refused: {attempt.problem}"))
 
     async def _look_up(self, state: State, app: App) -> RecordImageCheck:
         images: list[NewImage] = []
@@ -189,24 +190,11 @@ def _find_pause_s(app: App, check: ImageCheck) -> float:
 
 def plan_alerts(state: State, name: str, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
     """Return the commands that make the alerts of an app say what its check has found."""
-    wanted = dict(_list_news(state, state.apps[name])) if name in state.image_checks else {}
-    commands: list[RaiseAlert | ResolveAlert] = []
-    for kind in _KINDS:
-        present, message = state.alerts.get(kind.id_of(name)), wanted.get(kind)
-        if message is None:
-            commands += [] if present is None else [ResolveAlert(present.id)]
-        elif present is None or present.message != message:
-            alert = Alert(
-                id=kind.id_of(name),
-                severity=Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING,
-                resource=f"app/{name}",
-                message=message,
-                created_at_s=wall_s,
-                kind=kind,
-                subject=name,
-            )
-            commands.append(RaiseAlert(alert))
-    return commands
+    problems = {
+        kind: Problem(Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING, f"app/{name}", message)
+        for kind, message in (_list_news(state, state.apps[name]) if name in state.image_checks else ())
+    }
+    return [command for kind in _KINDS for command in match_alert(state, kind, name, problems.get(kind), wall_s)]
 
 
 def _list_news(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:

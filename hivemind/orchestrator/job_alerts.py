@@ -11,7 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.run import Run, RunStatus
 from consensus.model.task import Task, TaskState
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import raise_alert
+from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
 
 _KIND = AlertKind.JOB_FAILED
 _RESOURCE = "job/"
@@ -25,27 +25,21 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
 
     It must be planned with the same state as the forgetting of runs, and be proposed before it.
     """
-    alert = state.alerts.get(_KIND.id_of(job.name))
     run = _find_deciding_run(state, job)
     has_succeeded = run is not None and run.status is RunStatus.SUCCEEDED
     # A job without any run may have taken the name of a deleted one.
     if job.spec.schedule is None or job.next_number == 1 or has_succeeded:
-        if alert is not None:
-            yield ResolveAlert(alert.id)
+        yield from match_alert(state, _KIND, job.name, None, wall_s)
     elif run is not None:
         message = _describe(job, run)
         # The raised message goes on with the last lines: see `failed_replicas`.
-        if alert is None or not alert.message.startswith(message):
-            resource = f"{_RESOURCE}{job.name}"
-            yield raise_alert(
-                state, _KIND, job.name, severity=Severity.WARNING, resource=resource, message=message, wall_s=wall_s
-            )
+        problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
+        yield from match_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
 
 
 def plan_deleted(state: State) -> list[ResolveAlert]:
     """Resolve the alerts about jobs that no longer exist."""
-    alerts = state.list_alerts(_KIND)
-    return [ResolveAlert(alert.id) for alert in alerts if alert.resource.removeprefix(_RESOURCE) not in state.jobs]
+    return resolve_alerts(state, [_KIND], kept=state.jobs)
 
 
 def find_failed_attempt(state: State, alert: Alert) -> Task | None:

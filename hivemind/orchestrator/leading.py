@@ -12,11 +12,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
-from consensus.commands import AnyCommand
-from consensus.log.errors import ConsensusError
-from consensus.outcomes import AnyOutcome, Refusal
 from consensus.raft.errors import RaftError
-from consensus.replica.proposer import Proposer
 from hivemind.orchestrator.raft_view import RaftView
 
 log = structlog.get_logger()
@@ -37,26 +33,6 @@ async def while_leading(raft: RaftView, work: Callable[[int], Awaitable[None]], 
             nursery.start_soon(lead, term)
             await raft.deposed(term)
             nursery.cancel_scope.cancel()
-
-
-async def try_command(proposer: Proposer, command: AnyCommand, *, loop: str) -> AnyOutcome | None:
-    """Propose a command of a loop that looks at the state again whatever the outcome. Return None if that is unknown.
-
-    Failures and refusals are logged with the name of the `loop`.
-    """
-    try:
-        outcome = (await proposer.propose(command)).outcome
-    except ConsensusError as error:
-        log.info("leader_command_failed", loop=loop, command=type(command).__name__, reason=str(error))
-        return None
-    if isinstance(outcome, Refusal):
-        log.info("leader_command_refused", loop=loop, command=type(command).__name__, reason=outcome.message)
-    return outcome
-
-
-def is_accepted(outcome: AnyOutcome | None) -> bool:
-    """Return whether a command that was given to `try_command` is known to have had its effect."""
-    return outcome is not None and not isinstance(outcome, Refusal)
 
 
 async def _catch_up(raft: RaftView, retry_pause_s: float) -> None:

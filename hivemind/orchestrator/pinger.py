@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import trio
 
@@ -10,6 +11,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Ping
 from hivemind.orchestrator.observer import Observer
 from runtime.peers.errors import PeerError
+from runtime.supervision.workers import Work
 
 
 class Pinger:
@@ -24,29 +26,23 @@ class Pinger:
         self._observer = observer
         self._config = config
         self._on_news = on_news
-        self._scopes: dict[str, trio.CancelScope] = {}
 
-    def ask(self, node_ids: frozenset[str], nursery: trio.Nursery) -> None:
-        """Ping exactly these nodes from now on."""
-        for node_id in self._scopes.keys() - node_ids:
-            self._scopes.pop(node_id).cancel()
-        for node_id in sorted(node_ids - self._scopes.keys()):
-            scope = self._scopes[node_id] = trio.CancelScope()
-            nursery.start_soon(self._ask, node_id, scope)
+    def plan(self, node_ids: frozenset[str]) -> dict[str, tuple[str, Work]]:
+        """Return the work that pings these nodes, for `Workers`."""
+        return {node_id: (f"pings of node {node_id}", partial(self._ask, node_id)) for node_id in sorted(node_ids)}
 
-    async def _ask(self, node_id: str, scope: trio.CancelScope) -> None:
+    async def _ask(self, node_id: str) -> None:
         answered_before = False
-        with scope:
-            while True:
-                answered = await self._answers(node_id)
-                if answered:
-                    self._observer.answered(node_id, trio.current_time())
-                else:
-                    self._observer.unanswered(node_id)
-                if answered and not answered_before:
-                    self._on_news()
-                answered_before = answered
-                await trio.sleep(self._config.ping_interval_s)
+        while True:
+            answered = await self._answers(node_id)
+            if answered:
+                self._observer.answered(node_id, trio.current_time())
+            else:
+                self._observer.unanswered(node_id)
+            if answered and not answered_before:
+                self._on_news()
+            answered_before = answered
+            await trio.sleep(self._config.ping_interval_s)
 
     async def _answers(self, node_id: str) -> bool:
         with trio.move_on_after(self._config.ping_timeout_s):

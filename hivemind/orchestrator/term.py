@@ -37,6 +37,7 @@ from hivemind.orchestrator.pinger import Pinger
 from hivemind.orchestrator.plans import Job, Plans, Stage
 from runtime.supervision.containment import contain, contained, note_failures
 from runtime.supervision.restarts import keep_running
+from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
@@ -100,12 +101,13 @@ class Term:
         fsm.on_touch(self._plans.touched)
         try:
             async with trio.open_nursery() as nursery:
+                pings = Workers(nursery)
                 nursery.start_soon(self._follow_members)
                 nursery.start_soon(self._follow_replica, fsm.index)
                 nursery.start_soon(keep_running, "CPU measurements", self._cpu.run)
                 while True:
                     self._woken = trio.Event()
-                    pause_s = await self._round(nursery)
+                    pause_s = await self._round(nursery, pings)
                     # The first change after a quiet time is handled at once, later ones wait for the batch window.
                     earliest_s = trio.current_time() + max(self._config.batch_window_s, pause_s)
                     with trio.move_on_at(self._next_deadline_s()):
@@ -125,7 +127,7 @@ class Term:
             index = await self._deps.fsm.watch.wait_past(index)
             self._woken.set()
 
-    async def _round(self, nursery: trio.Nursery) -> float:
+    async def _round(self, nursery: trio.Nursery, pings: Workers) -> float:
         """Run all stages once. Returns the minimum pause before the next round, in seconds."""
         fsm, pause_s = self._deps.fsm, 0.0
         nodes, cluster, now_s = fsm.state.nodes, fsm.state.cluster, trio.current_time()
@@ -134,7 +136,7 @@ class Term:
         if not is_calm:
             self._calm, self._is_stirred = None, False
             doubted = self._observer.look(nodes.values(), self._deps.members.views(), now_s)
-            self._pinger.ask(doubted, nursery)
+            pings.update(self._pinger.plan(doubted))
             may_be_calm = not doubted and all(n.status is NodeStatus.READY and not n.conditions for n in nodes.values())
         self._cpu.look()
         if trio.current_time() >= self._retry_at_s:

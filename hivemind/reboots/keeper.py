@@ -14,10 +14,11 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus
 from consensus.model.reboot import RebootRun
 from consensus.queries.reboots import find_reboot, find_running_reboot
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import try_command, while_leading
+from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.reboots.gaps import list_gaps
 from hivemind.reboots.machine import MACHINE_STATUS, REBOOT, MachineStatus
@@ -40,7 +41,7 @@ class RebootKeeper:
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer, loop="reboots")
+        self._try = partial(try_command, proposer)
         self._raft = raft
         self._nodes = nodes
         self._wall_s = wall_s

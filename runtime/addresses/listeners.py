@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 
 import structlog
 import trio
@@ -14,6 +15,7 @@ import trio
 from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
 from runtime.backoff import Backoff
+from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
@@ -56,27 +58,21 @@ class AddressChanges:
 
         After an OSError, such as a port that another program holds at that address, it is logged and called again.
         """
-        scopes: dict[str, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
             while True:
                 changed, wanted = self.watch(), list_uncovered(self._fsm.state, listening)
-                for address in scopes.keys() - wanted:
-                    scopes.pop(address).cancel()
-                for address in wanted:
-                    if address not in scopes:
-                        scopes[address] = trio.CancelScope()
-                        nursery.start_soon(_keep_serving, address, serve, scopes[address])
+                workers.update({each: (f"address {each}", partial(_keep_serving, each, serve)) for each in wanted})
                 await changed.wait()
 
 
-async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]], scope: trio.CancelScope) -> None:
+async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]]) -> None:
     backoff, reason = Backoff(first_s=0.5, last_s=30.0), ""
-    with scope:
-        while True:
-            try:
-                await serve(address)
-            except OSError as error:
-                if reason != str(error):
-                    reason = str(error)
-                    log.warning("floating_port_not_open", address=address, reason=reason)
-            await trio.sleep(backoff.next_s())
+    while True:
+        try:
+            await serve(address)
+        except OSError as error:
+            if reason != str(error):
+                reason = str(error)
+                log.warning("floating_port_not_open", address=address, reason=reason)
+        await trio.sleep(backoff.next_s())

@@ -12,7 +12,8 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.task import Health
+from consensus.model.findings import FindingKind, Findings, TaskFinding
+from consensus.model.task import Health, TaskStatus
 from runtime.container_access import HealthRecord, HealthReport
 from runtime.health.plan import Checks, ProbePlan
 from runtime.health.tracker import FIRST_PROBE_S, HealthTracker
@@ -20,43 +21,52 @@ from runtime.health.tracker import FIRST_PROBE_S, HealthTracker
 HISTORY_LENGTH = 50
 CheckName = Literal["startup_check", "health_check", "readiness_check"]
 POST_START = "post_start"
-_NAMES = (POST_START, "startup_check", "health_check", "readiness_check")
 
 
 class Verdict(Struct, frozen=True):
     """The combined result of a container's checks.
 
-    `unhealthy` asks for a restart, `unready` only keeps requests away. `message` is that of the check that decided. It
-    begins with the name of that check, unless the container has only a health check. From the names follows which
+    `unhealthy` asks for a restart, `unready` only keeps requests away. `message` comes from the check that decided, and
+    begins with its name unless the container has only a health check. From the check in `findings` follows which
     checks have passed, also after a restart of the daemon.
     """
 
     health: Health
     message: str = ""
+    findings: Findings = ()
+
+    @property
+    def check(self) -> str:
+        """The name of the check that has not passed; "" if none is known."""
+        return next((each.check for each in self.findings if each.kind is FindingKind.PENDING_CHECK), "")
 
     @property
     def awaits_post_start(self) -> bool:
         """Whether `post_start` runs or has failed."""
-        return self.message.startswith(POST_START)
+        return self.check == POST_START
 
     @property
     def awaits_startup(self) -> bool:
         """Whether the startup check may not have passed yet."""
-        if self.message.startswith(("health_check", "readiness_check")):
-            return False
-        return self.health is Health.STARTING or self.message.startswith(("startup_check", POST_START))
+        return self.check in ("startup_check", POST_START) if self.check else self.health is Health.STARTING
+
+
+def blame_check(health: Health, check: str, message: str) -> Verdict:
+    """Return a verdict for which `check` is the reason."""
+    return Verdict(health, message, (TaskFinding(FindingKind.PENDING_CHECK, check=check),))
 
 
 def first_verdict(checks: Checks | None) -> Verdict:
     """The verdict on a container that has just started. One without checks serves at once."""
-    if checks is None:
-        return Verdict(Health.HEALTHY)
-    return Verdict(Health.STARTING, "" if checks.post_start is None else f"{POST_START} is running")
+    if checks is None or checks.post_start is None:
+        return Verdict(Health.HEALTHY if checks is None else Health.STARTING)
+    return blame_check(Health.STARTING, POST_START, f"{POST_START} is running")
 
 
-def adopted_verdict(health: Health, message: str) -> Verdict:
-    """The verdict that the status of a running task contains. Its message can also be about something else."""
-    return Verdict(health, message if message.startswith(_NAMES) else "")
+def adopt_verdict(status: TaskStatus) -> Verdict:
+    """Return the verdict of the checks in the status of a running task, whose message can be about something else."""
+    finding = status.find(FindingKind.PENDING_CHECK)
+    return Verdict(status.health) if finding is None else Verdict(status.health, status.message, (finding,))
 
 
 class Checkup:
@@ -126,7 +136,7 @@ class Checkup:
     def record_post_start(self, problem: str, now_s: float) -> Verdict:
         """Apply the result of `post_start`; `problem` is "" if it has succeeded."""
         if problem:
-            return self._conclude(Verdict(Health.UNHEALTHY, f"{POST_START}: {problem}"), now_s)
+            return self._conclude(blame_check(Health.UNHEALTHY, POST_START, f"{POST_START}: {problem}"), now_s)
         self.awaits_post_start, self._has_waited = False, True
         return self._conclude(Verdict(Health.STARTING if self.due else Health.HEALTHY), now_s)
 
@@ -144,7 +154,8 @@ class Checkup:
         verdict = self.verdict
         if health is not verdict.health or culprit != self._culprit or (culprit == name and self._is_told(name)):
             self._culprit = culprit
-            verdict = Verdict(health, "" if culprit is None else self._messages.get(culprit, ""))
+            reason = "" if culprit is None else self._messages.get(culprit, "")
+            verdict = blame_check(health, culprit, reason) if culprit and reason else Verdict(health)
         return self._conclude(verdict, now_s, message)
 
     def _combined(self) -> tuple[Health, CheckName | None]:

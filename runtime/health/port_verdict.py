@@ -8,12 +8,13 @@ their first setup before the main one use the CPU meanwhile.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address
 
 from msgspec import Struct
 
-from consensus.model.findings import describe_closed_ports, describe_silence
+from consensus.model.findings import FindingKind, TaskFinding
+from consensus.model.published_port import number_ranges
 from consensus.model.task import Health
 from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.health.checkup import READY_WITHIN_S, Verdict
@@ -23,6 +24,7 @@ _SILENT_AFTER_S = 10.0
 """Most programs listen sooner, and their start needs no further report."""
 _IDLE_WINDOW_S = 5.0
 _IDLE_CORES = 0.05
+_MOST_NAMED = 8
 LISTENS = Verdict(Health.HEALTHY)
 
 
@@ -51,7 +53,19 @@ class PortTarget(Struct, frozen=True):
 
 def await_first_probe(ports: AwaitedPorts) -> Verdict:
     """Return the verdict on a container whose ports were not probed yet."""
-    return Verdict(Health.STARTING, describe_closed_ports(ports.replica, ports.tcp, is_late=False))
+    message = _describe_closed(ports.replica, ports.tcp, is_late=False)
+    return Verdict(Health.STARTING, message, (TaskFinding(FindingKind.CLOSED_PORT, tuple(number_ranges(ports.tcp))),))
+
+
+def _describe_closed(replica: str, ports: Iterable[int], *, is_late: bool) -> str:
+    """`is_late`: the container has had its time to start. Older nodes parse these messages below feature level 5."""
+    ranges = [str(first) if first == last else f"{first}-{last}" for first, last in number_ranges(ports)]
+    return f"nothing listens on {_join(ranges)} in {replica}{'' if is_late else ' yet'}"
+
+
+def _join(words: Sequence[str]) -> str:
+    more = f" and {len(words) - _MOST_NAMED} more" if len(words) > _MOST_NAMED else ""
+    return ", ".join(words[:_MOST_NAMED]) + more
 
 
 class PortJudge:
@@ -71,6 +85,7 @@ class PortJudge:
         self.closed = set(target.ports.tcp)
         """The TCP ports that were not seen to listen."""
         self._others: tuple[str, ...] = ()
+        self._listening: tuple[int, ...] = ()
         self._others_since_s = now_s
         self._cpu: deque[tuple[float, float]] = deque()
 
@@ -93,6 +108,7 @@ class PortJudge:
         others = tuple(self._describe(each, is_reached=port in reached_ports) for port, each in by_port.items())
         if others != self._others:
             self._others, self._others_since_s = others, now_s
+            self._listening = tuple(self._container_ports.get(port, port) for port in by_port)[:_MOST_NAMED]
         self._cpu.append((now_s, sighting.cpu_s))
         while len(self._cpu) > 2 and self._cpu[1][0] <= now_s - _IDLE_WINDOW_S:
             self._cpu.popleft()
@@ -106,10 +122,17 @@ class PortJudge:
         if self._serves and not is_late:
             return LISTENS
         health = Health.DEGRADED if self._serves else Health.UNREADY if is_late else Health.STARTING
-        name = self._target.ports.replica
-        if self._others or now_s - self._began_at_s < _SILENT_AFTER_S:
-            return Verdict(health, describe_closed_ports(name, self.closed, self._others, is_late=is_late))
-        return Verdict(health, describe_silence(name, self.closed, is_seen=bool(self._cpu), is_late=is_late))
+        kind, message = (
+            FindingKind.CLOSED_PORT,
+            _describe_closed(self._target.ports.replica, self.closed, is_late=is_late),
+        )
+        if self._others:
+            kind = FindingKind.WRONG_PORT if is_late else FindingKind.SLOW_START
+            message += f"; it listens on {_join(self._others)}"
+        elif now_s - self._began_at_s >= _SILENT_AFTER_S:
+            kind = FindingKind.CLOSED_PORT if is_late else FindingKind.SLOW_START
+            message += "; it listens on no TCP port" if self._cpu else "; its other ports cannot be seen"
+        return Verdict(health, message, (TaskFinding(kind, tuple(number_ranges(self.closed)), self._listening),))
 
     @property
     def _is_idle(self) -> bool:

@@ -72,7 +72,7 @@ class PortReporter:
             taken = self._taken()
             return None if node.taken_ports == taken else ReportPorts(node_id, boot_id=boot_id, taken=taken)
 
-        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, what="port", due=due, changed=self._changed)
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._changed)
 
     async def run(self) -> None:
         """Run until cancelled."""

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.commands import ReportConditions
-from consensus.log.features import LEVEL, VALUES_SINCE
+from consensus.log.features import FINDINGS, LEVEL, VALUES_SINCE
 from consensus.model.node import ConditionKind, Node, NodeCondition
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -23,24 +25,25 @@ class NodeConditions:
     """The node's conditions, at most one of each kind. `set` and `clear` never block."""
 
     def __init__(self) -> None:
-        self._messages: dict[ConditionKind, str] = {}
+        self._conditions: dict[ConditionKind, NodeCondition] = {}
         self._changed = trio.Event()
 
-    def set(self, kind: ConditionKind, message: str) -> None:
-        """The condition holds, for the reason in `message`."""
-        if self._messages.get(kind) != message:
-            if kind not in self._messages:
+    def set(self, kind: ConditionKind, message: str, *, domains: Mapping[str, str] = {}) -> None:
+        """Note that the condition holds. The arguments are the fields of `NodeCondition`."""
+        condition = NodeCondition(kind=kind, message=message, domains=dict(domains))
+        if self._conditions.get(kind) != condition:
+            if kind not in self._conditions:
                 log.warning("node_condition", condition=kind.value, reason=message)
-            self._messages[kind] = message
+            self._conditions[kind] = condition
             self._wake()
 
     def clear(self, kind: ConditionKind) -> None:
-        if self._messages.pop(kind, None) is not None:
+        if self._conditions.pop(kind, None) is not None:
             log.info("node_condition_over", condition=kind.value)
             self._wake()
 
     def has(self, kind: ConditionKind) -> bool:
-        return kind in self._messages
+        return kind in self._conditions
 
     def _wake(self) -> None:
         changed, self._changed = self._changed, trio.Event()
@@ -57,9 +60,7 @@ class NodeConditions:
 
     def all(self) -> tuple[NodeCondition, ...]:
         """All conditions, in the order of `ConditionKind`. They have no times: the cluster sets those."""
-        return tuple(
-            NodeCondition(kind=kind, message=self._messages[kind]) for kind in ConditionKind if kind in self._messages
-        )
+        return tuple(self._conditions[kind] for kind in ConditionKind if kind in self._conditions)
 
 
 def condition_reporter(
@@ -71,7 +72,9 @@ def condition_reporter(
         # A report with a kind that some nodes do not know yet would be refused as a whole.
         levels, level = VALUES_SINCE[NodeCondition, "kind"], max(3, fsm.state.feature_level)
         current = tuple(each for each in conditions.all() if levels.get(each.kind, 1) <= level)
-        reported = tuple(NodeCondition(kind=each.kind, message=each.message) for each in node.conditions)
+        if level < FINDINGS:
+            current = tuple(replace(each, domains={}) for each in current)
+        reported = tuple(replace(each, since_s=0.0) for each in node.conditions)
         return None if current == reported else ReportConditions(node_id, boot_id=boot_id, conditions=current)
 
     async def changed() -> None:
@@ -79,4 +82,4 @@ def condition_reporter(
         with trio.move_on_after(_LEVEL_CHECK_S if fsm.state.feature_level < LEVEL else math.inf):
             await conditions.changed()
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, what="condition", due=due, changed=changed)
+    return NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=changed)

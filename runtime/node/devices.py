@@ -116,7 +116,7 @@ class DeviceWatch:
                 return None
             return ReportDevices(node_id, boot_id=boot_id, devices=self._offer)
 
-        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, what="device", due=due, changed=self._look_again)
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._look_again)
 
     async def run(self) -> None:
         """Run until cancelled."""

@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-import structlog
 import trio
 
 from consensus.commands import AnyCommand
-from consensus.log.errors import ConsensusError
 from consensus.model.node import Node
-from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-
-log = structlog.get_logger()
 
 
 class NodeReporter:
@@ -23,7 +19,6 @@ class NodeReporter:
 
     Args:
         boot_id: identifies this run of the daemon. The cluster ignores the reports of earlier runs.
-        what: the kind of report, for the log.
         due: compares the facts with the cluster's record of the node, and returns the report that is due, or None.
         changed: returns when the facts may have changed.
     """
@@ -35,7 +30,6 @@ class NodeReporter:
         fsm: StateMachine,
         proposer: Proposer,
         *,
-        what: str,
         due: Callable[[Node], AnyCommand | None],
         changed: Callable[[], Awaitable[object]],
     ) -> None:
@@ -43,7 +37,6 @@ class NodeReporter:
         self._boot_id = boot_id
         self._fsm = fsm
         self._proposer = proposer
-        self._what = what
         self._due = due
         self._changed = changed
 
@@ -57,16 +50,7 @@ class NodeReporter:
                 await self._fsm.watch.wait_past(index)
             elif (report := self._due(node)) is None:
                 await self._changed()
-            elif (problem := await self._propose(report)) is None:
+            elif (await try_command(self._proposer, report)).is_accepted:
                 backoff.reset()
             else:
-                log.info(f"{self._what}_report_delayed", reason=problem)
                 await trio.sleep(backoff.next_s())
-
-    async def _propose(self, report: AnyCommand) -> str | None:
-        """Send the report. Returns None, or why the cluster did not accept it, such as a missing leader."""
-        try:
-            committed = await self._proposer.propose(report)
-        except ConsensusError as error:
-            return str(error)
-        return committed.outcome.message if isinstance(committed.outcome, Refusal) else None

@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import structlog
 import trio
 
 from consensus.commands import AnyCommand, EndPipelineRun
-from consensus.log.errors import ConsensusError
 from consensus.model.pipeline_run import PipelineRun
 from consensus.outcomes import Refusal
+from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
@@ -28,6 +29,7 @@ from runtime.pipelines.execution import Execution
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.tools import StepFailed, Tools
 from runtime.supervision.containment import contain
+from runtime.supervision.workers import Work, Workers
 
 log = structlog.get_logger()
 
@@ -36,19 +38,10 @@ Key = tuple[str, int]
 _LONGEST_REASON = 8000
 
 
-async def insist(proposer: Proposer, command: AnyCommand) -> None:
-    """Propose `command` until the cluster answers. Raises StepFailed if it refuses."""
-    backoff = Backoff(first_s=0.5, last_s=10.0)
-    while True:
-        try:
-            committed = await proposer.propose(command)
-        except ConsensusError as error:
-            log.info("pipeline_report_delayed", reason=str(error))
-            await trio.sleep(backoff.next_s())
-        else:
-            if isinstance(committed.outcome, Refusal):
-                raise StepFailed(committed.outcome.message)
-            return
+async def record_progress(proposer: Proposer, command: AnyCommand) -> None:
+    """Store the progress of a run. Raises StepFailed if the cluster refuses it."""
+    if isinstance(outcome := await insist(proposer, command), Refusal):
+        raise StepFailed(outcome.message)
 
 
 class PipelineRunner:
@@ -67,7 +60,7 @@ class PipelineRunner:
         self._stacks = stacks
         self._notifier = notifier
         self._caught_up = caught_up
-        self._scopes: dict[Key, trio.CancelScope] = {}
+        self._executing: set[Key] = set()
 
     async def run(self) -> None:
         await self._caught_up()
@@ -85,12 +78,13 @@ class PipelineRunner:
             if self._tools.workspaces is not None:
                 keeper = CacheKeeper(self._fsm, self._tools.node_id, self._tools.workspaces.caches)
                 nursery.start_soon(keeper.run)
+            workers = Workers(nursery)
             while True:
                 runs = self._fsm.state.pipeline_runs
                 if any(run_id not in runs for run_id in runs.diff(seen)):
                     nursery.start_soon(self._tools.logs.keep_only, frozenset(runs))
                 seen = runs
-                self._reconcile(self._own_runs(), nursery)
+                workers.update(self._plan(nursery))
                 await self._fsm.wait_for_change(pipeline_runs=runs)
 
     async def _tidy(self) -> None:
@@ -113,7 +107,7 @@ class PipelineRunner:
 
     def _has_ended(self, name: str) -> bool:
         """Whether no attempt uses the workspace `name`."""
-        return all(name != workspace.name_of(self._tools.node_id, *key) for key in self._scopes)
+        return all(name != workspace.name_of(self._tools.node_id, *key) for key in self._executing)
 
     def _own_runs(self) -> dict[Key, PipelineRun]:
         return {
@@ -122,25 +116,26 @@ class PipelineRunner:
             if run.node_id == self._tools.node_id and not run.status.ended
         }
 
-    def _reconcile(self, wanted: dict[Key, PipelineRun], nursery: trio.Nursery) -> None:
-        for key in self._scopes.keys() - wanted.keys():
-            self._scopes[key].cancel()
-        for key in wanted.keys() - self._scopes.keys():
-            if not wanted[key].is_handed_over:
-                self._scopes[key] = scope = trio.CancelScope()
-                nursery.start_soon(self._execute, wanted[key], scope)
+    def _plan(self, nursery: trio.Nursery) -> dict[Key, tuple[str, Work]]:
+        """An attempt that is handed over to the leader may finish here, but does not begin again."""
+        return {
+            key: (f"pipeline {run.pipeline}", partial(self._execute, run, nursery))
+            for key, run in self._own_runs().items()
+            if key in self._executing or not run.is_handed_over
+        }
 
-    async def _execute(self, run: PipelineRun, scope: trio.CancelScope) -> None:
+    async def _execute(self, run: PipelineRun, nursery: trio.Nursery) -> None:
         key = run.id, run.attempt
         folder = self._tools.folder / f"{run.id}-{run.attempt}"
+        self._executing.add(key)
         try:
-            with scope:
-                await self._to_its_end(run, folder)
+            await self._to_its_end(run, folder)
         finally:
-            del self._scopes[key]
+            self._executing.remove(key)
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(lambda: shutil.rmtree(folder, ignore_errors=True))
-        await self._tidy_engine()
+            # In a task of its own, because this one is cancelled when the run ends.
+            nursery.start_soon(self._tidy_engine)
 
     async def _to_its_end(self, run: PipelineRun, folder: Path) -> None:
         pipeline = self._fsm.state.pipelines.get(run.pipeline)

@@ -44,7 +44,7 @@ from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.old_workers import OldWorkers
 from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable, api_target
 from runtime.proxy.ports import addresses_of, check_free, check_shareable
-from runtime.proxy.refusals import find_refused, report
+from runtime.proxy.refusals import choose_reasons, describe_reasons, find_refused
 from runtime.proxy.relays import Handler, Relays
 from runtime.proxy.workers import count_requests
 from runtime.supervision.containment import leave_out_failing, note_failures
@@ -350,7 +350,7 @@ class ProxyDriver:
         self._secret_names = {short(each.route.basic_auth) for each in targets if each.route.basic_auth is not None}
         if (domain := get_api_domain(state)) is not None:
             targets = (*targets, api_target(domain, is_served=self._to_api is not None))
-        problems: list[str] = []
+        problems: dict[str, str] = {}
         try:
             if targets:
                 problems = await self._serve(state, targets, nursery)
@@ -359,16 +359,16 @@ class ProxyDriver:
                 await self._relays.update((), nursery)
                 self._forget()
         except (ProxyError, OSError) as error:
-            problems = [str(error)[:_MAX_MESSAGE]]
+            problems = {"": str(error)[:_MAX_MESSAGE]}
         if problems:
-            self._conditions.set(ConditionKind.DOMAINS_CLOSED, "; ".join(problems))
+            self._conditions.set(ConditionKind.DOMAINS_CLOSED, describe_reasons(problems), domains=problems)
             self._again_at_s = min(self._again_at_s, trio.current_time() + self._backoff.next_s())
         else:
             self._conditions.clear(ConditionKind.DOMAINS_CLOSED)
             self._backoff.reset()
 
-    async def _serve(self, state: State, targets: tuple[RouteTarget, ...], nursery: trio.Nursery) -> list[str]:
-        """Returns what users should know. Raises ProxyError, OSError."""
+    async def _serve(self, state: State, targets: tuple[RouteTarget, ...], nursery: trio.Nursery) -> dict[str, str]:
+        """Return why domains are not answered, as in `NodeCondition.domains`. Raises ProxyError, OSError."""
         find_program()
         folder = await trio.to_thread.run_sync(self._folder.open)
         settings = section_of(state.settings, DomainSettings)
@@ -408,7 +408,7 @@ class ProxyDriver:
         if self._serving is not None and self._serving.config is assembled.config:
             self._held = opened
             await trio.to_thread.run_sync(write_private, folder / "ports", json.dumps(sorted(opened)))
-        return [*problems, *report(assembled.problems)]
+        return ({"": "; ".join(problems)} if problems else {}) | choose_reasons(assembled.problems)
 
     async def _find_refused(
         self, targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from runtime.proxy.plan import RouteTarget
 
@@ -25,19 +25,20 @@ async def find_refused(
     return await find_refused(targets[:half], check) | await find_refused(targets[half:], check)
 
 
-def report(problems: Iterable[tuple[str, str]]) -> list[str]:
-    """Word the first problem of each domain as `consensus.queries.domains.find_domain_problem` reads it.
+def choose_reasons(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Return the first problem of each domain, short enough for a node's condition. `problems`: domain, reason."""
+    reasons, length = dict[str, str](), 0
+    for domain, whole in problems:
+        if domain not in reasons:
+            # Older nodes split the message at semicolons.
+            reason = whole.replace("; ", ", ")[:_LONGEST_REASON] if length < _WITH_REASONS else "a route is closed"
+            length += len(f"{domain}: {reason}")
+            if length > _LONGEST_REPORT:
+                break
+            reasons[domain] = reason
+    return reasons
 
-    `problems`: domain, reason.
-    """
-    first: dict[str, str] = {}
-    for domain, reason in problems:
-        first.setdefault(domain, reason.replace("; ", ", ")[:_LONGEST_REASON])
-    lines, length = list[str](), 0
-    for domain, reason in first.items():
-        line = f"{domain}: {reason if length < _WITH_REASONS else 'a route is closed'}"
-        length += len(line)
-        if length > _LONGEST_REPORT:
-            break
-        lines.append(line)
-    return lines
+
+def describe_reasons(reasons: Mapping[str, str]) -> str:
+    """Return the message of the condition. The reason under "" concerns all domains."""
+    return "; ".join(f"{domain}: {reason}" if domain else reason for domain, reason in reasons.items())

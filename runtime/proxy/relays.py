@@ -16,6 +16,7 @@ from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend
 from runtime.supervision.containment import contained
+from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
@@ -40,7 +41,8 @@ class Relays:
         self._dialer = dialer
         self._user = user
         self._idle_s = idle_s
-        self._scopes: dict[Path, trio.CancelScope] = {}
+        self._workers: Workers | None = None
+        self._listeners: dict[Path, trio.SocketListener] = {}
 
     def path(self, backend: Backend) -> Path:
         """Stays the same for as long as the replica exists."""
@@ -52,18 +54,27 @@ class Relays:
         wanted: dict[Path, Handler] = {self.path(backend): partial(self._connect, backend) for backend in backends}
         if api is not None:
             wanted[self.api_path] = api
-        for path in self._scopes.keys() - wanted.keys():
-            self._scopes.pop(path).cancel()
-            path.unlink(missing_ok=True)
-        for path, handler in wanted.items():
-            if path not in self._scopes:
-                listener = await self._listen(path)
-                scope = self._scopes[path] = trio.CancelScope()
-                nursery.start_soon(self._serve, listener, handler, scope, nursery)
+        self._workers = self._workers or Workers(nursery)
+        try:
+            for path in wanted.keys() - self._listeners.keys():
+                self._listeners[path] = await self._listen(path)
+        finally:
+            self._workers.update(
+                {
+                    path: (f"relay {path.name}", partial(self._serve, listener, wanted[path], nursery))
+                    for path, listener in self._listeners.items()
+                    if path in wanted
+                }
+            )
+            for path in self._listeners.keys() - wanted.keys():
+                self._listeners.pop(path).socket.close()
+                path.unlink(missing_ok=True)
 
     def forget(self) -> None:
         """Note that the nursery has ended, so that the next update opens all sockets again."""
-        self._scopes.clear()
+        self._workers = None
+        while self._listeners:
+            self._listeners.popitem()[1].socket.close()
 
     async def _listen(self, path: Path) -> trio.SocketListener:
         listening = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
@@ -86,19 +97,15 @@ class Relays:
         if self._user is not None:
             os.chown(path, pwd.getpwnam(self._user).pw_uid, -1)
 
-    async def _serve(
-        self, listener: trio.SocketListener, handler: Handler, scope: trio.CancelScope, nursery: trio.Nursery
-    ) -> None:
-        with scope:
-            async with listener:
-                while True:
-                    try:
-                        stream = await listener.accept()
-                    except OSError as error:
-                        log.warning("relay_accept_failed", socket=listener.socket.getsockname(), reason=str(error))
-                        await trio.sleep(_ACCEPT_PAUSE_S)
-                        continue
-                    nursery.start_soon(handler, stream)
+    async def _serve(self, listener: trio.SocketListener, handler: Handler, nursery: trio.Nursery) -> None:
+        while True:
+            try:
+                stream = await listener.accept()
+            except OSError as error:
+                log.warning("relay_accept_failed", socket=listener.socket.getsockname(), reason=str(error))
+                await trio.sleep(_ACCEPT_PAUSE_S)
+                continue
+            nursery.start_soon(handler, stream)
 
     async def _connect(self, backend: Backend, stream: trio.SocketStream) -> None:
         with contained(f"container {backend.task_id}"):

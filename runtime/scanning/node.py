@@ -8,17 +8,15 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, context
 from pathlib import Path
 
 import msgspec
-import structlog
 import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.commands import RecordImageScan
-from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.log.features import UNIDENTIFIED_ARCHIVES
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan, describe_gaps, findings_of, pack, scan_key, summarize_unidentified
-from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from runtime.container_access import EngineTrouble, GatewayError
 from runtime.engine.base import Engine
@@ -31,8 +29,6 @@ from runtime.scanning.report import read_report
 from runtime.scanning.trivy import Trivy
 from runtime.supervision.containment import contain, explain
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
-
-log = structlog.get_logger()
 
 READ_TIMEOUT_S = 900.0
 """To find the packages of an image: 2.5 s for most, minutes for 10 GB on a slow disk."""
@@ -182,11 +178,7 @@ class NodeScans:
         """Store the result in the cluster. Returns the reason if that fails, else ""."""
         if self._feature_level() < UNIDENTIFIED_ARCHIVES:
             scan = replace(scan, unidentified=None)
-        try:
-            outcome = (await self._proposer.propose(RecordImageScan(scan))).outcome
-        except (Unavailable, OutcomeUnknown) as error:
-            return str(error)
-        return outcome.message if isinstance(outcome, Refusal) else ""
+        return (await try_command(self._proposer, RecordImageScan(scan))).problem
 
     def _name(self, request: ScanRequest) -> str:
         """The image's name on this node's engine."""

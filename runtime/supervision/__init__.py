@@ -4,6 +4,7 @@ The daemon consists of parts, such as the agent or the proxy. A part works on un
 
 containment  pure: catches the error of one unit, and hands it to the part in which the code runs
 restarts     runs a part or a long-lived unit again after an error
+workers      runs a task for each wanted key, such as each receiver of alerts
 failures     remembers what fails now, for alerts, health and metrics
 supervisor   starts the parts, each with its own record of failures
 """

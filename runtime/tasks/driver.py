@@ -239,8 +239,8 @@ class TaskDriver:
             self._nursery,
             lifecycle.task_id,
             effect.checks,
-            since=Verdict(effect.health, effect.message),
-            changed=lambda new: self._feed(lifecycle, Probed(run, new.health, new.message, service)),
+            since=Verdict(effect.health, effect.message, effect.findings),
+            changed=lambda new: self._feed(lifecycle, Probed(run, new.health, new.message, service, new.findings)),
             service=service,
         )
 
@@ -251,7 +251,9 @@ class TaskDriver:
             effect.target,
             effect.container,
             serves=effect.serves,
-            changed=lambda new: self._feed(lifecycle, PortsProbed(effect.restart_count, new.health, new.message)),
+            changed=lambda new: self._feed(
+                lifecycle, PortsProbed(effect.restart_count, new.health, new.message, new.findings)
+            ),
         )
 
     async def _operate(self, lifecycle: TaskLifecycle, operation: Operation, scope: trio.CancelScope) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.findings import Findings
 from consensus.model.namespace import DEFAULT
 from consensus.model.task import Health, Task, TaskStatus
 from consensus.model.wait import AwaitsWriter
@@ -91,7 +92,7 @@ class RetryAt(Struct, frozen=True):
 class StartProbes(Struct, frozen=True):
     """Check run `restart_count`. Without checks, record only that the task runs.
 
-    `health` and `message` are the verdict so far. `service` is as in `Probed`.
+    `health`, `message` and `findings` are the verdict so far. `service` is as in `Probed`.
     """
 
     restart_count: int
@@ -99,6 +100,7 @@ class StartProbes(Struct, frozen=True):
     health: Health
     service: str | None = None
     message: str = ""
+    findings: Findings = ()
 
 
 class StartPortCheck(Struct, frozen=True):

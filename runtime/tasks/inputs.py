@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.findings import Findings
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, Task
 from consensus.model.wait import AwaitsWriter
@@ -108,6 +109,7 @@ class Failed(Struct, frozen=True):
     container_gone: bool = False
     image_architecture: str = ""
     final: bool = False
+    findings: Findings = ()
 
 
 class Cancelled(Struct, frozen=True):
@@ -122,10 +124,11 @@ class Progressed(Struct, frozen=True):
     number: int
     message: str
     waits_for: AwaitsWriter | None = None
+    findings: Findings = ()
 
 
 class Probed(Struct, frozen=True):
-    """The verdict on run `restart_count` changed. `message` is that of the failed check.
+    """The verdict on run `restart_count` changed. `message` and `findings` are about the failed check.
 
     `service` is set if the verdict is that of a service's check; "" is the app's own service.
     """
@@ -134,6 +137,7 @@ class Probed(Struct, frozen=True):
     health: Health
     message: str = ""
     service: str | None = None
+    findings: Findings = ()
 
 
 class PortsProbed(Struct, frozen=True):
@@ -142,6 +146,7 @@ class PortsProbed(Struct, frozen=True):
     restart_count: int
     health: Health
     message: str = ""
+    findings: Findings = ()
 
 
 class Due(Struct, frozen=True):

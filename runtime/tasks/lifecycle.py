@@ -13,6 +13,7 @@ from typing import Any, assert_never
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.findings import Findings
 from consensus.model.restart import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
@@ -155,7 +156,7 @@ class TaskLifecycle:
         The effects must be performed: the lifecycle waits for the answer to an operation that it has begun.
         """
         effects, self._effects = self._effects, []
-        self._update(message=message)
+        self._explain(message)
         if self.status != self._reported and self._task is not None and self._permitted.start:
             self._reported = self.status
             effects.append(Report(self.status, None))
@@ -176,7 +177,7 @@ class TaskLifecycle:
             case EngineAway(reason):
                 self._engine_away = True
                 if self.wanted and self.status.state < TaskState.RUNNING:
-                    self._update(message=f"the container engine does not answer: {reason}")
+                    self._explain(f"the container engine does not answer: {reason}")
             case EngineBack():
                 if self._engine_away:
                     self._engine_away = False
@@ -204,12 +205,12 @@ class TaskLifecycle:
                 self._operation = None
             case Progressed() if self._is_outstanding(item.number) and self.status.state < TaskState.RUNNING:
                 self._awaited = item if item.waits_for is not None else None
-                self._update(message=item.message)
+                self._explain(item.message, item.findings)
             case Probed() if item.restart_count == self.status.restart_count:
                 if self.status.state is TaskState.RUNNING:
                     self._probed(item, now_s)
             case PortsProbed() if item.restart_count == self.status.restart_count:
-                self._observations.note_ports(Verdict(item.health, item.message))
+                self._observations.note_ports(Verdict(item.health, item.message, item.findings))
                 if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
                     self._update(health=self._combine(now_s).health)
             case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | Due():
@@ -247,7 +248,7 @@ class TaskLifecycle:
             results = {**self.status.health_by_service, verdict.service: verdict.health}
             self._update(service_health=task_status.joined(results))
             return
-        self._verdict = Verdict(verdict.health, verdict.message)
+        self._verdict = Verdict(verdict.health, verdict.message, verdict.findings)
         self._update(health=self._combine(now_s).health)
         spec = self._spec
         if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
@@ -295,10 +296,10 @@ class TaskLifecycle:
             self._stale = True
         self._image_ready = self._image_ready and not isinstance(operation, Create)
         if item.not_now or not self.wanted or not isinstance(operation, EnsureImage | Create | Start):
-            self._update(message=item.message)
+            self._explain(item.message, item.findings)
             self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
             return
-        self._end_run(TaskState.FAILED, item.message)
+        self._end_run(TaskState.FAILED, item.message, item.findings)
         self._update(image_architecture=item.image_architecture)
         if item.unready or isinstance(operation, EnsureImage):
             # As after a failed pull, nothing has run yet, so the restart policy does not matter.
@@ -316,7 +317,8 @@ class TaskLifecycle:
             pause_s = self._restarts.pause_s(ran_s=ran_s, now_s=now_s)
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + pause_s)))
         else:
-            self._update(final=True, message="; ".join(filter(None, (self.status.message, reason))))
+            self._explain("; ".join(filter(None, (self.status.message, reason))), self.status.list_findings())
+            self._update(final=True)
 
     # -- decisions
 
@@ -426,9 +428,9 @@ class TaskLifecycle:
         message = verdict.message
         if self._service_checks and not message:
             message = next(filter(None, map(self._service_messages.get, self._service_checks)), "")
+        self._explain(message, verdict.findings)
         self._update(
             health=verdict.health,
-            message=message,
             engine_id=container.engine_id,
             ip_address=container.address,
             ip6_address=container.address6,
@@ -524,13 +526,16 @@ class TaskLifecycle:
     def _update(self, **changes: Any) -> None:
         self.status = replace(self.status, **changes)
 
+    def _explain(self, message: str, findings: Findings = ()) -> None:
+        self.status = task_status.explain(self.status, message, findings)
+
     def _wind_down(self, state: TaskState) -> None:
         self._stop_probes()
         self.status = task_status.wound_down(self.status, state)
 
-    def _end_run(self, state: TaskState, message: str) -> None:
+    def _end_run(self, state: TaskState, message: str, findings: Findings = ()) -> None:
         self._stop_probes()
-        self.status = task_status.ended(self.status, state, message)
+        self.status = task_status.ended(self.status, state, message, findings)
         if self.status.state is TaskState.FAILED:
             self._effects.append(NoteEnd(message))
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from consensus.model.findings import FENCED, describe_crashes, is_about_crashes, is_about_ports
+from consensus.model.findings import ABOUT_PORTS, FindingKind, TaskFinding
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict, adopted_verdict
+from runtime.health.checkup import Verdict, adopt_verdict
 from runtime.health.plan import Checks
 from runtime.health.port_verdict import LISTENS, PortTarget, await_first_probe
 from runtime.tasks.effects import Effect, RetryAt, StartPortCheck, StopPortCheck
@@ -16,6 +16,11 @@ _LOOPS_FROM = 2
 """The number of restarts from which a crash is part of a loop."""
 _LONGEST_CRASH_S = 60.0
 """A container that fails after a longer run does not keep crashing."""
+FENCED = Verdict(
+    Health.DEGRADED,
+    "fenced: its traffic is paused until the leader renews the lease on its volumes",
+    (TaskFinding(FindingKind.FENCED),),
+)
 
 
 class Observations:
@@ -42,15 +47,16 @@ class Observations:
     def adopt(self, status: TaskStatus) -> Verdict:
         """Continue from a status that an earlier daemon reported. Returns the verdict of the checks in it."""
         runs = status.state is TaskState.RUNNING
-        is_closed = runs and is_about_ports(status.message)
-        ports = Verdict(status.health, status.message) if is_closed else LISTENS if status.health.serves else None
+        is_closed = runs and status.find(*ABOUT_PORTS) is not None
+        reported = Verdict(status.health, status.message, status.list_findings())
+        ports = reported if is_closed else LISTENS if status.health.serves else None
         if ports != self._ports:
             # The probes begin again, because they may have ended with another verdict.
             self._ports, self._probed = ports, None
-        is_doubted = runs and (is_about_crashes(status.message) or status.message == FENCED)
+        is_doubted = runs and status.find(FindingKind.CRASH_LOOP, FindingKind.FENCED) is not None
         if is_closed or status.health is Health.NONE or is_doubted:
             return Verdict(Health.HEALTHY)
-        return adopted_verdict(status.health, status.message)
+        return adopt_verdict(status)
 
     def note_exit(self, reason: str, *, ran_s: float, is_crash: bool) -> None:
         self._crash = (reason, ran_s) if is_crash and ran_s < _LONGEST_CRASH_S else None
@@ -62,7 +68,7 @@ class Observations:
         if crash is None or restart_count < _LOOPS_FROM or not self.is_enabled:
             return []
         reason, ran_s = crash
-        self._loop_message = describe_crashes(restart_count, reason)
+        self._loop_message = f"keeps crashing: restarted {restart_count} times, last {reason}"
         self._loops_until_s = now_s + max(STEADY_AFTER_S, 2 * ran_s)
         return [RetryAt(self._loops_until_s)]
 
@@ -91,10 +97,11 @@ class Observations:
         ports = self._judge_ports(self._find_target(checks, container))
         if self.is_fenced and ports.health.serves:
             # It stays among the endpoints, so that its clients only wait if the lease is late.
-            return Verdict(Health.DEGRADED, FENCED)
+            return FENCED
         if now_s < self._loops_until_s and ports.health is not Health.UNREADY:
-            # While it waits for a port, the message must say so, for a daemon that adopts the container.
-            return Verdict(Health.DEGRADED, self._loop_message) if ports.health.serves else ports
+            # While it waits for a port, the status must say so, for a daemon that adopts the container.
+            looping = Verdict(Health.DEGRADED, self._loop_message, (TaskFinding(FindingKind.CRASH_LOOP),))
+            return looping if ports.health.serves else ports
         if ports != LISTENS:
             return ports
         return own if _is_checked(checks) else Verdict(Health.NONE)

@@ -70,7 +70,7 @@ class Probing:
         if own == self._own:
             return []
         self._own = own
-        return [StartProbes(run, checks, since.health, message=since.message)]
+        return [StartProbes(run, checks, since.health, message=since.message, findings=since.findings)]
 
     def follow_services(
         self, checks: Mapping[str, ServiceCheck], container: ContainerState, spec: AppSpec, status: TaskStatus

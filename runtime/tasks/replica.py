@@ -18,18 +18,19 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.findings import FindingKind, TaskFinding
 from consensus.model.task import HOLDER, DesiredState, Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import adopted_verdict
+from runtime.health.checkup import adopt_verdict
 from runtime.tasks.inputs import Desired
 from runtime.tasks.side_specs import side_specs
 from runtime.volumes.uses import ALIVE
 
 MAIN = ""
 """Stands for the main container where the others have their names."""
-_KINDS = ("network", "init container", "sidecar")
-"""Begin the messages of containers that wait for another."""
+AWAITS_CONTAINER = (TaskFinding(FindingKind.AWAITS_CONTAINER),)
+"""The findings of a container that waits for another one."""
 
 
 class Member(Protocol):
@@ -216,12 +217,11 @@ class Replica:
 
     def _awaited(self, name: str, members: Members) -> Awaited:
         status = members[name].status if name in members else TaskStatus()
-        network, init, sidecar = _KINDS
-        kind = network if name == HOLDER else f"{init if name in self._inits else sidecar} {name}"
+        kind = "network" if name == HOLDER else f"{'init container' if name in self._inits else 'sidecar'} {name}"
         # Its lifecycle may already know of a restart that `look` has not seen.
         failed = status.final and status.state is TaskState.FAILED
         # It may itself wait for another, which has just passed.
-        message = "" if status.message.startswith(_KINDS) else status.message
+        message = "" if status.find(FindingKind.AWAITS_CONTAINER) else status.message
         return Awaited(f"{kind}: {message or status.state.word}", final=failed)
 
     def _is_through(self, name: str, status: TaskStatus) -> bool:
@@ -232,7 +232,7 @@ class Replica:
             return False
         if name == MAIN or (self.specs[name].startup_check is None and self.specs[name].post_start is None):
             return True
-        return not adopted_verdict(status.health, status.message).awaits_startup
+        return not adopt_verdict(status).awaits_startup
 
     def _has_joined(self, name: str, member: Member) -> bool:
         """Whether the container's latest run began in the present network.

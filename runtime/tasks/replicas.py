@@ -17,7 +17,7 @@ from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
 from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
 from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.operations import Operations
-from runtime.tasks.replica import MAIN, Halt, Network, Replica, RunAgain
+from runtime.tasks.replica import AWAITS_CONTAINER, MAIN, Halt, Network, Replica, RunAgain
 from runtime.tasks.side_specs import needs_holder
 from runtime.tasks.status_reporter import StatusReporter
 
@@ -185,10 +185,10 @@ class Replicas:
             if awaited is None:
                 return await self._joined(lifecycle, operation, replica, name)
             if awaited.final:
-                return Failed(operation.number, awaited.message, final=True)
+                return Failed(operation.number, awaited.message, final=True, findings=AWAITS_CONTAINER)
             if awaited.message != last:
                 last = awaited.message
-                self._lifecycles.feed(lifecycle.task_id, Progressed(operation.number, last))
+                self._lifecycles.feed(lifecycle.task_id, Progressed(operation.number, last, findings=AWAITS_CONTAINER))
             await self._looked.wait()
         return None
 

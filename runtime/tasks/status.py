@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from consensus.model.findings import Findings
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
 from runtime.tasks.container_exit import INTERRUPTED
@@ -19,6 +20,11 @@ def entered(status: TaskStatus, state: TaskState) -> TaskStatus:
         count = status.restart_count + 1
         status = replace(status, restart_count=count, exit_code=None, finished_at_s=None, final=False)
     return replace(status, state=state)
+
+
+def explain(status: TaskStatus, message: str, findings: Findings = ()) -> TaskStatus:
+    """Return the status with a new message, and with the findings that it is about."""
+    return replace(status, message=message, findings=findings if message else None)
 
 
 def is_same_start(one_s: float | None, other_s: float | None) -> bool:
@@ -64,7 +70,7 @@ def interrupted(status: TaskStatus) -> TaskStatus:
     The unknown health keeps requests away until then. The engine may give the addresses to other containers.
     """
     stopped = replace(status, ip_address=None, ip6_address=None)
-    return replace(stopped, health=Health.UNKNOWN, service_health=None, message=INTERRUPTED)
+    return explain(replace(stopped, health=Health.UNKNOWN, service_health=None), INTERRUPTED)
 
 
 def is_interrupted(status: TaskStatus) -> bool:
@@ -76,13 +82,12 @@ def does_not_serve(status: TaskStatus) -> bool:
     return status.state is TaskState.RUNNING and not status.serves
 
 
-def ended(status: TaskStatus, state: TaskState, message: str) -> TaskStatus:
+def ended(status: TaskStatus, state: TaskState, message: str, findings: Findings = ()) -> TaskStatus:
     # A failure that follows a failure, such as a repeated pull, begins no new run.
     state = max(state, status.state)
     return replace(
-        status,
+        explain(status, message, findings),
         state=state,
-        message=message,
         health=Health.FAILED if state is TaskState.FAILED else Health.UNKNOWN,
         service_health=None,
         ip_address=None,
@@ -95,7 +100,7 @@ def wound_down(status: TaskStatus, state: TaskState) -> TaskStatus:
     """The status of a task that is being stopped; it never returns to an earlier state."""
     if status.state >= state:
         return status
-    return replace(status, state=state, health=Health.UNKNOWN, service_health=None, message="")
+    return replace(explain(status, ""), state=state, health=Health.UNKNOWN, service_health=None)
 
 
 def is_unseen_exit(status: TaskStatus, container: ContainerState | None, *, once: bool) -> bool:

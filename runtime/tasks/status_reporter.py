@@ -5,20 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
-import structlog
 import trio
 from msgspec.structs import replace
 
 from consensus.commands import ReportTasks, TaskReport
-from consensus.log.errors import ConsensusError
-from consensus.log.features import FIELDS_SINCE
+from consensus.log.features import FIELDS_SINCE, FINDINGS
 from consensus.model.task import HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
-from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-
-log = structlog.get_logger()
 
 MAX_BATCH = 100
 """The most tasks in one log entry. Every node applies a task's report in 75 µs, so a full batch takes it 8 ms."""
@@ -139,16 +135,14 @@ class StatusReporter:
         reports = list(waiting.values())
         if state.feature_level < FIELDS_SINCE[TaskReport, "waits_for"]:
             reports = [replace(report, waits_for=None) for report in reports]
-        command = ReportTasks(node_id=self._node_id, reports=reports, removed=removed)
-        try:
-            committed = await self._proposer.propose(command)
-        except ConsensusError as error:
-            log.info("report_delayed", tasks=len(waiting) + len(removed), reason=str(error))
+        if state.feature_level < FINDINGS:
+            reports = list(map(_drop_findings, reports))
+        attempt = await try_command(self._proposer, ReportTasks(self._node_id, reports, removed))
+        if not attempt.is_answered:
             with trio.move_on_after(_RETRY_S):
                 await self._fsm.watch.wait_past(index)
             return False
-        if isinstance(committed.outcome, Refusal):
-            log.info("report_refused", tasks=len(waiting) + len(removed), reason=committed.outcome.message)
+        if attempt.is_refused:
             while self._fsm.state.nodes.get(self._node_id) is node:
                 index = await self._fsm.watch.wait_past(index)
             return False
@@ -159,3 +153,9 @@ class StatusReporter:
         for task_id in removed:
             self._removed.pop(task_id, None)
         return len(waiting) < MAX_BATCH and len(removed) < MAX_BATCH
+
+
+def _drop_findings(report: TaskReport) -> TaskReport:
+    """Return the report for a cluster with older nodes, in which all nodes read the findings from the messages."""
+    containers = {name: replace(status, findings=None) for name, status in report.containers.items()}
+    return replace(report, status=replace(report.status, findings=None), containers=containers)

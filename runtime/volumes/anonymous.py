@@ -14,7 +14,6 @@ import structlog
 import trio
 
 from consensus.commands import AdoptAnonymousVolumes, AnyCommand, ClaimAnonymousVolumes, EndVolumeAdoption
-from consensus.log.errors import ConsensusError
 from consensus.log.features import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import (
     AnonymousMount,
@@ -27,8 +26,8 @@ from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsWriter, sentence
-from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.anonymous_volumes import find_slot_volumes, list_anonymous_mounts
@@ -105,7 +104,7 @@ class AnonymousVolumes:
                 await self._adopt_all()
         elif slot is None or all(mount.container != name for mount in slot.used):
             return
-        await self._propose(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
+        await self._record(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
         if not self._paths(container_id).issuperset(paths):
             raise VolumeBusy("its anonymous volumes are on another node, where its successor starts")
 
@@ -218,7 +217,7 @@ class AnonymousVolumes:
         paths -= {mount.path for mount in (() if claimed is None else claimed.mounts) if mount.container == name}
         sources = {path: source for path, source in found.items() if path in paths}
         if sources:
-            await self._propose(AdoptAnonymousVolumes(self._node_id, task.id, name, sources))
+            await self._record(AdoptAnonymousVolumes(self._node_id, task.id, name, sources))
 
     async def _try_to_copy(self, adoption: VolumeAdoption) -> bool:
         try:
@@ -244,13 +243,13 @@ class AnonymousVolumes:
             with self._volumes.uses.starting([name]):
                 if source is None or not self._is_unchanged(adoption):
                     log.warning("engine_volumes_left", volume=name, source=adoption.source, reason="it got other data")
-                    await self._propose(EndVolumeAdoption(self._node_id, name))
+                    await self._record(EndVolumeAdoption(self._node_id, name))
                     return
                 target = await self._volumes.engine_volume(name)
                 await copy_volume(self._engine, source, target, self._own)
             # `docker volume prune` may have removed the source during the copy.
             await self._source(adoption)
-        await self._propose(EndVolumeAdoption(self._node_id, name))
+        await self._record(EndVolumeAdoption(self._node_id, name))
         with suppress(VolumeNotFound):
             await self._engine.remove_volume(adoption.source)
         log.info("volume_adopted", volume=name, source=adoption.source)
@@ -282,10 +281,10 @@ class AnonymousVolumes:
         name = labels.name_beside(container_id)
         return {mount.path for mount in self.claimed(container_id) if mount.container == name}
 
-    async def _propose(self, command: AnyCommand) -> None:
-        try:
-            outcome = (await self._proposer.propose(command)).outcome
-        except ConsensusError as error:
-            raise VolumeBusy(f"the cluster has not recorded its anonymous volumes: {error}") from error
-        if isinstance(outcome, Refusal):
-            raise VolumeBusy(outcome.message)
+    async def _record(self, command: AnyCommand) -> None:
+        """Store something about anonymous volumes. Raises VolumeBusy."""
+        attempt = await try_command(self._proposer, command)
+        if not attempt.is_answered:
+            raise VolumeBusy(f"the cluster has not recorded its anonymous volumes: {attempt.problem}")
+        if attempt.is_refused:
+            raise VolumeBusy(attempt.problem)

@@ -15,12 +15,11 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.commands import AnyCommand, ReportCopies
-from consensus.log.errors import ConsensusError
+from consensus.commands import ReportCopies
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id, is_pooled
-from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy, records_copies
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime import labels
@@ -98,12 +97,12 @@ class VolumeCleaner:
             findings.absent = [copy for copy in findings.absent if not is_pooled(copy.engine_name)]
         await self._remove_discarded(findings)
         for claim in findings.claims:
-            await self._propose(claim)
+            await try_command(self._proposer, claim)
         # Before the sizes, which take long to measure.
         for start in range(0, max(len(findings.present), len(findings.absent)), _PER_REPORT):
             part = slice(start, start + _PER_REPORT)
-            await self._propose(
-                ReportCopies(self._node_id, tuple(findings.present[part]), tuple(findings.absent[part]))
+            await try_command(
+                self._proposer, ReportCopies(self._node_id, tuple(findings.present[part]), tuple(findings.absent[part]))
             )
         await self._report_kept(findings.kept, volumes)
 
@@ -134,7 +133,7 @@ class VolumeCleaner:
             is_reported = row is not None and row.found and row.node_id == self._node_id
             size = await self._size(volumes[copy.engine_name], again=not is_reported)
             if row is None or not is_reported or row.size != size:
-                await self._propose(ReportCopies(self._node_id, found=(replace(copy, size=size),)))
+                await try_command(self._proposer, ReportCopies(self._node_id, found=(replace(copy, size=size),)))
 
     async def _size(self, found: VolumeState, *, again: bool) -> CopySize | None:
         """Measured once, unless a container still writes, as on a machine that has just returned."""
@@ -209,13 +208,3 @@ class VolumeCleaner:
                 log.warning("volume_not_tidied", volume=name, reason=str(error))
             finally:
                 self.in_use -= Counter([name])
-
-    async def _propose(self, command: AnyCommand) -> None:
-        """A report that fails is made again after the next look."""
-        try:
-            outcome = (await self._proposer.propose(command)).outcome
-        except ConsensusError as error:
-            log.info("copies_not_reported", reason=str(error))
-            return
-        if isinstance(outcome, Refusal):
-            log.info("copies_not_reported", reason=outcome.message)

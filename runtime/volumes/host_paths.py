@@ -106,4 +106,4 @@ def path_reporter(node_id: str, boot_id: str, fsm: StateMachine, proposer: Propo
             return None
         return ReportPaths(node_id, boot_id=boot_id, found=dict(paths.found))
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, what="path", due=due, changed=paths.changed)
+    return NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=paths.changed)

@@ -16,14 +16,13 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.commands import AnyCommand, CancelHandover, FinishHandover, StopForHandover
-from consensus.log.errors import ConsensusError
+from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.model.namespace import short
 from consensus.model.volume_copy import copy_id, is_pooled, unique_name
 from consensus.model.volume_group import VolumeGroup
-from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import find_live_copy
 from consensus.queries.volume_groups import list_placed_users
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -31,6 +30,7 @@ from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
 from runtime.supervision.containment import contain, explain
+from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.data import VolumeData
 from runtime.volumes.folder_sync import copy_base
@@ -90,16 +90,20 @@ class PoolMoves:
 
     async def run(self) -> None:
         await self._caught_up()
-        scopes: dict[Key, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
             while True:
-                wanted = _list_moves(self._fsm.state, self._parts.provider.node_id)
-                for key in scopes.keys() - wanted.keys():
-                    scopes.pop(key).cancel()
-                for key in sorted(wanted.keys() - scopes.keys()):
-                    scopes[key] = trio.CancelScope()
-                    nursery.start_soon(_Move(self._parts, wanted[key], key).run, scopes[key])
+                moves = _list_moves(self._fsm.state, self._parts.provider.node_id)
+                workers.update({key: self._plan_move(key, moves[key]) for key in sorted(moves)})
                 await self._fsm.wait_for_change(volume_groups=self._fsm.state.volume_groups)
+
+    def _plan_move(self, key: Key, group: VolumeGroup) -> tuple[str, Work]:
+        async def move() -> None:
+            # After an error, the handover may have got further.
+            present = _list_moves(self._fsm.state, self._parts.provider.node_id).get(key, group)
+            await _Move(self._parts, present, key).run()
+
+        return f"move of volume {group.volumes[0]} into the pool", move
 
 
 def _list_moves(state: State, node_id: str) -> dict[Key, VolumeGroup]:
@@ -146,12 +150,11 @@ class _Move:
             for name in group.volumes
         }
 
-    async def run(self, scope: trio.CancelScope) -> None:
+    async def run(self) -> None:
         for engine_name in self._engine_names.values():
             self._parts.cleaner.filling(engine_name)
         try:
-            with scope:
-                await self._give_up(await self._attempt())
+            await self._give_up(await self._attempt())
         finally:
             with trio.move_on_after(_CLEAN_UP_S, shield=True):
                 await self._clean_up()
@@ -206,7 +209,9 @@ class _Move:
             durations_s.append(trio.current_time() - before_s)
             if not is_worth_another_pass(durations_s):
                 await self._refuse_strangers()
-                await self._propose(StopForHandover(self._group.id, self._read_group().epoch, self._key[1]))
+                await try_command(
+                    self._parts.proposer, StopForHandover(self._group.id, self._read_group().epoch, self._key[1])
+                )
                 with trio.move_on_after(RETRY_S + 4 * durations_s[-1]):
                     await self._wait_until(lambda: self._read_group().is_stopping)
 
@@ -299,26 +304,21 @@ class _Move:
         while True:
             await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
             group, names = self._group, {name: self._engine_names[name] for name in self._list_outside()}
-            refusal = await self._propose(FinishHandover(group.id, group.epoch, self._key[1], names))
-            if refusal is not None and self._read_group() == group:
-                return refusal.message
+            attempt = await try_command(
+                self._parts.proposer, FinishHandover(group.id, group.epoch, self._key[1], names)
+            )
+            if attempt.is_refused and self._read_group() == group:
+                return attempt.problem
             await trio.sleep(_POLL_S)
 
     async def _give_up(self, problem: str) -> None:
         """Propose the end of the handover, until the state shows it."""
         log.warning("volumes_not_pooled", volumes=self._group.volumes, reason=problem)
         while True:
-            await self._propose(CancelHandover(self._read_group().volumes[0], self._key[1], problem))
+            await try_command(
+                self._parts.proposer, CancelHandover(self._read_group().volumes[0], self._key[1], problem)
+            )
             await trio.sleep(RETRY_S)
-
-    async def _propose(self, command: AnyCommand) -> Refusal | None:
-        """Return the refusal, if the cluster has answered with one. Callers read the result from the state."""
-        try:
-            outcome = (await self._parts.proposer.propose(command)).outcome
-        except ConsensusError as error:
-            log.info("pool_move_not_recorded", reason=str(error))
-            return None
-        return outcome if isinstance(outcome, Refusal) else None
 
     async def _clean_up(self) -> None:
         """Remove the subvolumes of the passes, and new copies that the cluster can no longer accept."""

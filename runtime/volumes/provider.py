@@ -16,13 +16,12 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
-from consensus.log.errors import ConsensusError
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, LiveCopy, is_pooled, legacy_name, unique_name
-from consensus.outcomes import Refusal
 from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime import labels
@@ -208,14 +207,14 @@ class VolumeProvider:
 
     async def renew(self, name: str, found: VolumeState) -> None:
         """Have the cluster confirm that the copy is live, before its contents are replaced. Raises VolumeBusy."""
-        await self.propose(name, RenewCopy(name, self.node_id, found.name))
+        await self.record(name, RenewCopy(name, self.node_id, found.name))
 
     async def _provide_copy(self, name: str) -> VolumeState:
         """No container starts before the cluster has recorded the copy. Otherwise the node could be replaced after a
         container has written, and its successor would create the copy again."""
         if find_live_copy(self.state(), name, self.node_id) is None:
             legacy = await self.existing(name)
-            await self.propose(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
+            await self.record(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
         copy = self._live(name)
         if copy.status == "new":
             found: VolumeState | None = await self._create(name, copy.engine_name)
@@ -228,7 +227,7 @@ class VolumeProvider:
             await self._report_missing(copy, names)
             raise VolumeNotHere(describe_missing(self.state(), self._volume(name), self.node_id))
         if copy.status != "present":
-            await self.propose(name, ReportCopies(self.node_id, present=names))
+            await self.record(name, ReportCopies(self.node_id, present=names))
         if not labels.is_own(found.labels, self.cluster_id, self.node_id):
             await self._refuse_strangers(name, found)
         if self._live(name).engine_name != found.name:
@@ -250,7 +249,7 @@ class VolumeProvider:
     async def _report_missing(self, copy: LiveCopy, names: tuple[CopyName, ...]) -> None:
         if copy.status != "missing":
             try:
-                await self.propose(copy.volume, ReportCopies(self.node_id, absent=names))
+                await self.record(copy.volume, ReportCopies(self.node_id, absent=names))
             except VolumeBusy as error:
                 # The cleaner reports it later. The task's message must name the missing data, not the missing leader.
                 log.warning("missing_volume_not_reported", volume=copy.volume, reason=str(error))
@@ -265,14 +264,12 @@ class VolumeProvider:
                     f" writes to it; remove that container on node {self.node_id}"
                 )
 
-    async def propose(self, name: str, command: AnyCommand) -> None:
+    async def record(self, name: str, command: AnyCommand) -> None:
         """Have the cluster record something about the data of a volume. Raises VolumeBusy."""
-        try:
-            outcome = (await self._proposer.propose(command)).outcome
-        except ConsensusError as error:
-            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded now: {error}") from error
-        if isinstance(outcome, Refusal):
-            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded: {outcome.message}")
+        attempt = await try_command(self._proposer, command)
+        if not attempt.is_accepted:
+            when = "" if attempt.is_answered else " now"
+            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded{when}: {attempt.problem}")
 
     async def _legacy(self, name: str) -> VolumeState | None:
         volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})

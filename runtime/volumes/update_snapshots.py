@@ -85,7 +85,7 @@ class SnapshotTaker:
             if error.temporary:
                 raise
             failure = RecordUpdateSnapshot(name, due.name, self._provider.node_id, problem=str(error))
-            await self._provider.propose(name, failure)
+            await self._provider.record(name, failure)
 
     async def take_due(self, task_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Return when a container of the task may write to `mounts`. Call it after its predecessor has ended.
@@ -128,14 +128,14 @@ class SnapshotTaker:
         provider = self._provider
         found = await provider.engine_volume(name)
         if not is_pooled(found.name) or not get_snapshot_limit(provider.state()):
-            await provider.propose(name, RecordUpdateSnapshot(name, due.name, provider.node_id))
+            await provider.record(name, RecordUpdateSnapshot(name, due.name, provider.node_id))
             return
         # The next attempt gets the same name, and so finds the snapshot, also after a crash of the daemon.
         engine_name = unique_name(provider.cluster_id, provider.node_id, due.name, found.name, pooled=True)
         self._cleaner.filling(engine_name)
         try:
             await self._create(name, due, engine_name, Path(found.path))
-            await provider.propose(name, RecordUpdateSnapshot(name, due.name, provider.node_id, engine_name))
+            await provider.record(name, RecordUpdateSnapshot(name, due.name, provider.node_id, engine_name))
         except (EngineError, OSError) as error:
             # Waiting for a full pool would keep the app down; a failure brings its old version back.
             if isinstance(error, EngineError) and error.temporary and not isinstance(error, PoolFailed):

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
+from tests.support.archives import unpack
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
 NEWEST, NEWEST_LEVEL = RELEASES[-1], 3
@@ -23,7 +24,7 @@ NEWEST, NEWEST_LEVEL = RELEASES[-1], 3
 def unpack_data_dir(release: Path, folder: Path) -> Path:
     """Unpack the release's data directory as `folder`, and return that."""
     with tarfile.open(release / "data-dir.tar.xz") as archive:
-        archive.extractall(folder, filter="data")
+        unpack(archive, folder)
     return folder
 
 

@@ -8,7 +8,8 @@ from typing import Any
 import httpx2
 import psutil
 
-from consensus.model.findings import is_about_ports
+from consensus.model.findings import ABOUT_PORTS
+from hivemind.cli.waits.diagnosis import has_finding
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
@@ -69,7 +70,7 @@ def containers(cluster: Cluster, number: int, app: str) -> list[dict[str, Any]]:
 
 def is_up(container: dict[str, Any]) -> bool:
     """Return whether the container runs, and does not wait for its routed or published ports."""
-    return container["status"] == "running" and not is_about_ports(container["message"])
+    return container["status"] == "running" and not has_finding(container, *ABOUT_PORTS)
 
 
 def wait_running(cluster: Cluster, number: int, app: str, replicas: int, timeout_s: float = 60.0) -> None:

@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import ModuleType
 
+from tests.support.archives import unpack
+
 ROOT = Path(__file__).parents[2]
 RELEASES = {2: "4a334b3", 3: "0e92af48", 4: "6de7d675"}
 """The released commits, by their feature levels."""
@@ -22,7 +24,7 @@ def unpack_release(folder: Path, release: str, *paths: str) -> Path:
     """Unpack the release, or only some of its `paths`, into `folder`, and return that."""
     archive = subprocess.run(["git", "-C", str(ROOT), "archive", release, *paths], capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="data")
+        unpack(files, folder)
     return folder
 
 

@@ -12,12 +12,12 @@ import click
 import trio
 from msgspec import Struct
 
-from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS, is_about_crashes, is_about_wrong_port
+from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS, FindingKind
 from hivemind.cli.connection.session import Session
 from hivemind.cli.exits import Exit, explain_interrupt
 from hivemind.cli.output.printing import warn
 from hivemind.cli.output.progress import Bar, show_bar
-from hivemind.cli.waits.diagnosis import SERVING, explain, is_failing
+from hivemind.cli.waits.diagnosis import SERVING, explain, has_finding, is_failing
 from hivemind.cli.waits.polling import look_on_events
 from hivemind.cli.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 from hivemind.client import Client
@@ -65,7 +65,7 @@ class _CrashWatch:
             return False
         (key, count), now_s = _run(container), trio.current_time()
         first_count, since_s = self._first.setdefault(key, (count, now_s))
-        if container["status"] != "failed" and not is_about_crashes(container["message"]):
+        if container["status"] != "failed" and not has_finding(container, FindingKind.CRASH_LOOP):
             return False
         has_restarted, self._latest[key] = count > self._latest.get(key, first_count), count
         return has_restarted and count - first_count >= LOOPS_FROM and now_s - since_s >= LOOPS_FOR_S
@@ -160,7 +160,7 @@ async def _look(
 
 def _is_ready(container: dict[str, Any]) -> bool:
     serves = container["status"] == "running" and container.get("health", SERVING[0]) in SERVING
-    return serves and not is_about_crashes(container.get("message", ""))
+    return serves and not has_finding(container, FindingKind.CRASH_LOOP)
 
 
 def _run(container: dict[str, Any]) -> tuple[str, int]:
@@ -169,7 +169,7 @@ def _run(container: dict[str, Any]) -> tuple[str, int]:
 
 def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
     """Return whether the container does not start again, has failed too often, or has the wrong port."""
-    if container.get("health") == "unready" and is_about_wrong_port(container["message"]):
+    if container.get("health") == "unready" and has_finding(container, FindingKind.WRONG_PORT):
         return True
     most = 0 if policy["policy"] == "no" else policy["max_attempts"] or MOST_RESTARTS
     return container["status"] == "failed" and bool(container.get("restart_count", 0) >= most)

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 SERVING = ("healthy", "none", "degraded")
 """The health of containers that get requests."""
 _LEAVING = ("stopping", "stopped", "completed")
+_FAULTS = ("crash_loop", "closed_port", "slow_start", "wrong_port")
+"""The findings that need an explanation even while the container gets requests."""
 _LOG_LINES = 5
 _MOST = 3
 """Containers that are explained. The others mostly have the same problem."""
@@ -80,14 +82,19 @@ def is_failing(container: Mapping[str, Any]) -> bool:
     """Return whether a container lacks something for which there is a reason."""
     health = container.get("health")
     word = health["status"] if isinstance(health, Mapping) else health
-    message = container.get("message")
-    if not message:
+    if not container.get("message"):
         return False
-    # Imported here, because lists of healthy containers must not wait for it.
-    from consensus.model.findings import is_about_crashes, is_about_ports
+    return has_finding(container, *_FAULTS) or not (container["status"] == "running" and word in SERVING)
 
-    is_faulty = is_about_crashes(message) or is_about_ports(message)
-    return is_faulty or not (container["status"] == "running" and word in SERVING)
+
+def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
+    """Return whether a container of the API has a finding of one of these kinds, also if an older node has sent it."""
+    if "findings" in container:
+        return any(finding["kind"] in kinds for finding in container["findings"])
+    # Imported here, because lists from current nodes must not wait for it.
+    from consensus.model.older_messages import read_findings
+
+    return any(finding.kind in kinds for finding in read_findings(container.get("message", "")))
 
 
 def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:

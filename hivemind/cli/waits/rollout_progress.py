@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from consensus.model.older_messages import read_awaited_decision
 from hivemind.cli.connection.session import Session
 from hivemind.cli.exits import Exit, explain_interrupt
 from hivemind.cli.output.progress import Bar, show_bar
@@ -16,8 +17,8 @@ from hivemind.client import Client
 
 _PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
 """Statuses that end the wait without success, in words."""
-_NEXT = {"Waiting for promotion": "", "Waiting for the name of the winner": " --variant NAME"}
-"""How messages begin that ask for a promotion → its flags."""
+_FLAGS = {"promotion": "", "winner": " --variant NAME"}
+"""The decision that a deployment awaits → the flags of the promotion."""
 
 
 def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> str:
@@ -62,9 +63,9 @@ async def follow(client: Client, deployment_id: str, timeout_s: float, progress:
         status = await client.get(f"/deployments/{deployment_id}/status")
         step = f"step {status['current_step']}/{status['total_steps']}"
         description = f"{step}: {status['message'] or status['status']}"
-        for beginning, flags in _NEXT.items():
-            if status["message"].startswith(beginning):
-                description += f"; `hivemind deployment promote {deployment_id}{flags}` continues"
+        awaited = status["awaits"] if "awaits" in status else read_awaited_decision(status["message"])
+        if awaited in _FLAGS:
+            description += f"; `hivemind deployment promote {deployment_id}{_FLAGS[awaited]}` continues"
         progress.update(status["current_replicas"], status["target_replicas"], description)
         return status["status"] == "completed" or status["status"] in _PROBLEMS
 

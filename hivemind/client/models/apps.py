@@ -155,13 +155,39 @@ class App(Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = field(default_factory=dict)
 
 
+class ClosedPorts(Struct, frozen=True, kw_only=True):
+    """A range of container ports, with both ends."""
+
+    first: int
+    last: int
+
+
+class Finding(Struct, frozen=True, kw_only=True):
+    """Something that a node has found in a container.
+
+    Attributes:
+        kind: ``closed_port``, ``slow_start``, ``wrong_port``, ``crash_loop``, ``fenced``, ``pending_check`` or
+            ``awaits_container``. Later versions may add kinds.
+        ports: the awaited ports on which nothing listens.
+        listening: up to eight TCP ports on which the program listens instead.
+        check: for ``pending_check``, the field of the spec: ``post_start``, ``startup_check``, ``health_check`` or
+            ``readiness_check``; otherwise empty.
+    """
+
+    kind: str
+    ports: list[ClosedPorts]
+    listening: list[int]
+    check: str
+
+
 class AppContainer(Struct, frozen=True, kw_only=True):
     """A container of an app.
 
     Attributes:
         health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
         unchecked: whether it serves without a check, so that its health was not observed; left out if not.
-        message: why it does not run.
+        message: why it does not run, for people.
+        findings: what its node has found, for programs.
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
         retired: whether it is being removed; left out if not.
@@ -172,6 +198,7 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     health: str = ""
     message: str = ""
     node_id: str | None = None
+    findings: list[Finding] = field(default_factory=list)
     restart_count: int = 0
     started_at: datetime | None = None
     revision: int | None = None
@@ -409,6 +436,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True):
 
     Attributes:
         current_replicas: the replicas of the target that serve now.
+        awaits: ``promotion`` or ``winner`` while it waits for that decision of a user; otherwise null.
     """
 
     id: str
@@ -419,6 +447,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True):
     target_replicas: int
     message: str
     failed_replicas: list[FailedReplica] = field(default_factory=list)
+    awaits: str | None = None
 
 
 class Updated(Struct, frozen=True, kw_only=True):
@@ -476,6 +505,8 @@ class Container(Struct, frozen=True, kw_only=True):
             revision.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
         retired: whether it is being removed.
+        message: the reason for its state, for people.
+        findings: what its node has found in the main container, for programs.
     """
 
     id: str
@@ -499,6 +530,7 @@ class Container(Struct, frozen=True, kw_only=True):
     exit_code: int | None = None
     standby: bool = False
     retired: bool = False
+    findings: list[Finding] = field(default_factory=list)
     finished_at: datetime | None = None
 
 
@@ -518,6 +550,7 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
     health: str
     restart_count: int
     message: str
+    findings: list[Finding]
     exit_code: int | None
     started_at: datetime | None
     finished_at: datetime | None

@@ -80,6 +80,8 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
         managed: whether the cluster has created it. Others can only be listed.
         node_id: the node that it has become; null if it has not joined.
         pool: the node pool that it belongs to.
+        stage: how far it is on its way to a node: ``installing``, ``install_failed``, ``installed`` or ``joined``; null
+            before its first report, and if the cluster has not created it.
         message: why it failed, or what it waits for.
     """
 
@@ -97,6 +99,7 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
     managed: bool
     node_id: str | None
     pool: str
+    stage: str | None
     message: str
 
 

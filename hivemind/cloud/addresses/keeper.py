@@ -22,18 +22,19 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import NodeStatus
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud.addresses import plan
 from hivemind.cloud.addresses.driver import AddressDriver, Host
 from hivemind.cloud.addresses.hosts import NodeReport, match_hosts
-from hivemind.orchestrator.failure_alerts import Problem, update
-from hivemind.orchestrator.leading import is_accepted, try_command, while_leading
+from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
+from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.container_access import GatewayError
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
 
@@ -78,7 +79,7 @@ class AddressKeeper:
         now_s: Callable[[], float],
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer, loop="cloud addresses")
+        self._try = partial(try_command, proposer)
         self._raft = raft
         self._driver = driver
         self._ask = ask
@@ -100,26 +101,25 @@ class AddressKeeper:
             raise CloudRefusal(f"address: {reason}")
 
     async def _lead(self, _term: int) -> None:
-        scopes: dict[tuple[str, float], trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
             while True:
-                inputs, addresses = _select_inputs(self._fsm.state), self._fsm.state.addresses
-                rows = {(row.address, row.created_at_s): row for row in addresses.values() if _is_kept(row)}
-                for key in scopes.keys() - rows.keys():
-                    scopes.pop(key).cancel()
-                for key in rows.keys() - scopes.keys():
-                    scopes[key] = trio.CancelScope()
-                    nursery.start_soon(self._keep_serving, rows[key].address, scopes[key])
+                state = self._fsm.state
+                rows = list(filter(_is_kept, state.addresses.values()))
+                workers.update(
+                    {
+                        (row.address, row.created_at_s): (
+                            f"address {row.address}",
+                            partial(self._serve, row.address, _Memory()),
+                        )
+                        for row in rows
+                    }
+                )
                 self._changed.set()
                 self._changed = trio.Event()
-                for alert in self._fsm.state.list_alerts(AlertKind.ADDRESS_STUCK):
-                    if all(row.address != alert.topic[1] for row in rows.values()):
-                        await self._try(ResolveAlert(alert.id))
-                await self._fsm.wait_for_change(**inputs)
-
-    async def _keep_serving(self, address: str, scope: trio.CancelScope) -> None:
-        with scope:
-            await keep_running(f"address {address}", partial(self._serve, address, _Memory()))
+                for command in resolve_alerts(state, [AlertKind.ADDRESS_STUCK], kept={row.address for row in rows}):
+                    await self._try(command)
+                await self._fsm.wait_for_change(**_select_inputs(state))
 
     async def _serve(self, address: str, memory: _Memory) -> None:
         pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
@@ -244,7 +244,7 @@ class AddressKeeper:
         row = self._fsm.state.addresses.get(address)
         if row is not None and (row.assigned_to, row.wanted_at) == (assigned_to, wanted_at):
             return
-        if not is_accepted(await self._try(AssignAddress(address, assigned_to, wanted_at))):
+        if not (await self._try(AssignAddress(address, assigned_to, wanted_at))).is_accepted:
             raise _NotRecorded
 
     async def _update_alert(self, address: str, decision: plan.Decision) -> None:
@@ -253,9 +253,9 @@ class AddressKeeper:
         wanted = problem if decision.problem and address in self._fsm.state.addresses else None
         raised = self._fsm.state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(address))
         if wanted and raised and raised.severity is not severity:
-            # `update` would leave the alert critical although the outage is over.
+            # `match_alert` would leave the alert critical although the outage is over.
             await self._try(ResolveAlert(raised.id))
-        for command in update(self._fsm.state, AlertKind.ADDRESS_STUCK, address, wanted, self._now_s(), refresh=True):
+        for command in match_alert(self._fsm.state, AlertKind.ADDRESS_STUCK, address, wanted, self._now_s()):
             await self._try(command)
 
 

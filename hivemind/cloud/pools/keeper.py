@@ -13,12 +13,13 @@ from msgspec.structs import replace
 from api.interfaces.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from consensus.queries.machine_order import UnreachableCluster, make_machine_order
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
-from hivemind.orchestrator.leading import try_command, while_leading
+from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.containment import leave_out_failing
@@ -59,7 +60,7 @@ class NodePools:
         now_s: Callable[[], float],
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer, loop="node pools")
+        self._try = partial(try_command, proposer)
         self._raft = raft
         self._types = types
         self._key = key

@@ -19,7 +19,7 @@ from hivemind.cloud.pools.growth import Waiting
 from hivemind.cloud.pools.sizes import Types
 from hivemind.cloud.pools.spare import Remainder, data_on, is_working, keeps_majority, why_kept
 from hivemind.orchestrator import mass_loss
-from hivemind.orchestrator.failure_alerts import Problem, update
+from hivemind.orchestrator.alerts import Problem, match_alerts
 
 _SHARE_AT_ONCE = 5
 """At most one of so many nodes is being removed at a time."""
@@ -323,7 +323,5 @@ def _candidates(state: State, pools: list[_Pool], memory: Memory) -> Iterator[tu
 
 
 def _alerts(state: State, problems: Mapping[str, Problem], now_s: float) -> Iterator[AnyCommand]:
-    topics = (alert.topic for alert in state.alerts.values())
-    raised = {subject for kind, subject in topics if kind is AlertKind.NODE_POOL}
-    for name in sorted(raised | problems.keys()):
-        yield from update(state, AlertKind.NODE_POOL, name, problems.get(name), now_s, refresh=True)
+    kind = AlertKind.NODE_POOL
+    return match_alerts(state, [kind], {(kind, name): problem for name, problem in problems.items()}, now_s)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 import structlog
@@ -15,18 +15,18 @@ from consensus.commands import (
     CancelFailover,
     DelayFailover,
     FinishFailover,
-    ResolveAlert,
 )
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
 from consensus.queries.volume_copies import is_away
 from consensus.queries.volume_groups import has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import raise_alert
-from hivemind.orchestrator.leading import is_accepted, try_command, while_leading
+from hivemind.orchestrator.alerts import Problem, match_alerts
+from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE
 from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting
@@ -52,7 +52,7 @@ class VolumeKeeper:
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer, loop="volume groups")
+        self._try = partial(try_command, proposer)
         self._raft = raft
         self._nodes = nodes
         self._wall_s = wall_s
@@ -93,7 +93,7 @@ class VolumeKeeper:
             commands, due_at_s = await self._plan(self._fsm.state, leases)
             # Under constant changes, planning may use at most a fifth of the time.
             pause_s = max(_LEAST_PAUSE_S, 4 * (trio.current_time() - began_s))
-            if not all([is_accepted(await self._try(command)) for command in commands]):
+            if not all([(await self._try(command)).is_accepted for command in commands]):
                 await trio.sleep(LOOK_AGAIN_S)
                 continue
             left_s = due_at_s - self._wall_s()
@@ -110,20 +110,17 @@ class VolumeKeeper:
             plan = await trio.to_thread.run_sync(make_plan, state, self._wall_s(), abandon_on_cancel=True)
         return [*plan.commands, *self._plan_alerts(state, plan)], plan.due_at_s
 
-    def _plan_alerts(self, state: State, plan: Plan) -> list[AnyCommand]:
-        wanted = {(AlertKind.COPY_MISSING, name): message for name, message in plan.shortages.items()}
+    def _plan_alerts(self, state: State, plan: Plan) -> Iterator[AnyCommand]:
+        problems = {
+            (AlertKind.COPY_MISSING, name): Problem(Severity.WARNING, f"volume/{name}", message)
+            for name, message in plan.shortages.items()
+        }
         for group in state.volume_groups.values():
             if group.failover is not None and group.failover.problem:
                 name = merge_policies(state, group.volumes).volume
-                wanted[AlertKind.FAILOVER_WAITS, name] = describe_waiting(state, group, group.failover)
-        kinds = {AlertKind.COPY_MISSING: Severity.WARNING, AlertKind.FAILOVER_WAITS: Severity.CRITICAL}
-        raised = {alert.topic: alert for kind in kinds for alert in state.list_alerts(kind)}
-        commands: list[AnyCommand] = [ResolveAlert(alert.id) for topic, alert in raised.items() if topic not in wanted]
-        for (kind, name), message in sorted(wanted.items()):
-            if (kind, name) not in raised or raised[kind, name].message != message:
-                about = partial(raise_alert, state, kind, name, severity=kinds[kind], resource=f"volume/{name}")
-                commands.append(about(message=message, wall_s=self._wall_s()))
-        return commands
+                message = describe_waiting(state, group, group.failover)
+                problems[AlertKind.FAILOVER_WAITS, name] = Problem(Severity.CRITICAL, f"volume/{name}", message)
+        return match_alerts(state, (AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS), problems, self._wall_s())
 
     # -- failovers
 
@@ -196,7 +193,7 @@ class VolumeKeeper:
         except VolumeError as error:
             return f"the copy on node {node_id} cannot be used ({error})"
         finish = FinishFailover(group.id, failover.id, failover.ordered, engine_names, choice.promotion)
-        if is_accepted(await self._try(finish)):
+        if (await self._try(finish)).is_accepted:
             log.warning("volume_failed_over", volumes=group.volumes, node=node_id, lag_s=choice.promotion.lag_s)
         return ""
 

@@ -19,4 +19,4 @@ def overlay_reporter(
             return None
         return ReportOverlay(node_id=node_id, boot_id=boot_id, report=report)
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, what="overlay", due=due, changed=overlay.next_report)
+    return NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=overlay.next_report)

@@ -7,17 +7,18 @@ the cluster gives up a backup, the daemon cancels it.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 
 import structlog
 import trio
 
 from consensus.commands import EndBackup
-from consensus.log.errors import ConsensusError
 from consensus.model.backup import BackupRun, BackupSchedule
+from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.backoff import Backoff
 from runtime.supervision.containment import contain
+from runtime.supervision.workers import Workers
 from runtime.volumes.backups.dumps import StderrTail
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -46,14 +47,15 @@ class BackupRunner:
         self._proposer = proposer
         self._backups = backups
         self._caught_up = caught_up
-        self._scopes: dict[Key, trio.CancelScope] = {}
 
     async def run(self) -> None:
         await self._caught_up()
         async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
             while True:
                 schedules = self._fsm.state.backup_schedules
-                self._reconcile(self._own_runs(schedules.values()), nursery)
+                runs = self._own_runs(schedules.values())
+                workers.update({key: (f"backup schedule {key[0]}", partial(self._back_up, *runs[key])) for key in runs})
                 await self._fsm.wait_for_change(backup_schedules=schedules)
 
     def _own_runs(self, schedules: Iterable[BackupSchedule]) -> Runs:
@@ -63,19 +65,9 @@ class BackupRunner:
                 runs[schedule.name, schedule.running.number] = schedule, schedule.running
         return runs
 
-    def _reconcile(self, wanted: Runs, nursery: trio.Nursery) -> None:
-        for key in self._scopes.keys() - wanted.keys():
-            self._scopes[key].cancel()
-        for key in wanted.keys() - self._scopes.keys():
-            self._scopes[key] = scope = trio.CancelScope()
-            nursery.start_soon(self._run_backup, key, *wanted[key], scope)
-
-    async def _run_backup(self, key: Key, schedule: BackupSchedule, run: BackupRun, scope: trio.CancelScope) -> None:
-        try:
-            with scope:
-                await self._report(await self._make(schedule, run))
-        finally:
-            del self._scopes[key]
+    async def _back_up(self, schedule: BackupSchedule, run: BackupRun) -> None:
+        # The cluster refuses the result only if the backup has been ended already.
+        await insist(self._proposer, await self._make(schedule, run))
 
     async def _make(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:
         name, spec = schedule.name, schedule.spec
@@ -102,15 +94,3 @@ class BackupRunner:
         error = stderr.explain(error)
         log.warning("backup_failed", schedule=name, volume=spec.volume, number=run.number, reason=error)
         return EndBackup(name=name, number=run.number, error=error)
-
-    async def _report(self, end: EndBackup) -> None:
-        """Retry until the cluster accepts or refuses the result. It refuses if the backup has been ended already."""
-        backoff = Backoff(first_s=0.5, last_s=10.0)
-        while True:
-            try:
-                await self._proposer.propose(end)
-            except ConsensusError as error:
-                log.info("backup_report_delayed", schedule=end.name, reason=str(error))
-                await trio.sleep(backoff.next_s())
-            else:
-                return

@@ -11,12 +11,11 @@ import structlog
 import trio
 
 from consensus.commands import ExtendLease, ReportFence
-from consensus.log.errors import ConsensusError
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import HOLDER
 from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, VolumeGroup
-from consensus.outcomes import Refusal
 from consensus.queries.volume_groups import explain_unfenceable, find_group
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime import labels
@@ -181,17 +180,13 @@ class FenceKeeper(Fences):
             return
         self._is_stopping, reason = True, "the leader did not grant it in time"
         with trio.move_on_after(_EXTEND_TIMEOUT_S):
-            try:
-                outcome = (await self._proposer.propose(ExtendLease(node_id=self._node_id, seconds=length_s))).outcome
-            except ConsensusError as error:
-                reason = str(error)
-            else:
-                if not isinstance(outcome, Refusal):
-                    self._length_s = length_s
-                    while not await self._renew():  # noqa: ASYNC110
-                        await trio.sleep(_RETRY_S)
-                    return
-                reason = outcome.message
+            attempt = await try_command(self._proposer, ExtendLease(node_id=self._node_id, seconds=length_s))
+            if attempt.is_accepted:
+                self._length_s = length_s
+                while not await self._renew():  # noqa: ASYNC110
+                    await trio.sleep(_RETRY_S)
+                return
+            reason = attempt.problem
         log.warning("lease_not_extended", reason=reason)
 
     # -- the state and the containers
@@ -316,21 +311,16 @@ class FenceKeeper(Fences):
         if problem and is_news:
             if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _LASTING_S:
                 log.warning("fence_not_armed", volumes=group.volumes, reason=problem)
-                if await self._propose(ReportFence(group=group.id, epoch=group.epoch, problem=problem)):
+                report = ReportFence(group=group.id, epoch=group.epoch, problem=problem)
+                if (await try_command(self._proposer, report)).is_accepted:
                     self._confirmed.discard(group.id)
             return
         self._problems_since_s.pop(group.id, None)
         if is_news and is_complete and self._networks.enforces(plan.select_fenced(group.keys), LEASE_S):
             self._confirmed.add(group.id)
-            await self._propose(ReportFence(group=group.id, epoch=group.epoch, extended_at=group.extended_at))
-
-    async def _propose(self, report: ReportFence) -> bool:
-        """Return whether the cluster has accepted the report. If not, the next survey repeats it."""
-        try:
-            return not isinstance((await self._proposer.propose(report)).outcome, Refusal)
-        except ConsensusError as error:
-            log.info("fence_not_reported", reason=str(error))
-            return False
+            await try_command(
+                self._proposer, ReportFence(group=group.id, epoch=group.epoch, extended_at=group.extended_at)
+            )
 
     # -- starts
 

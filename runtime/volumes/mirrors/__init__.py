@@ -2,7 +2,6 @@
 
 services   the calls between the leader, writers and mirrors
 node       puts the modules below together, and follows the state
-workers    a task for each wanted thing
 store      this node's snapshots, and its record of the complete ones
 
 On a group's writer:

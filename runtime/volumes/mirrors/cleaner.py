@@ -11,8 +11,8 @@ from collections.abc import Callable
 import structlog
 
 from consensus.commands import ForgetMirrors
-from consensus.log.errors import ConsensusError
 from consensus.model.volume_group import mirror_id
+from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.supervision.containment import contained
@@ -61,11 +61,8 @@ class MirrorCleaner:
                     if await self._remove(key):
                         left.remove(key)
         done = sorted(ordered - left - list_used_keys(self._state(), self._node_id))
-        try:
-            for start in range(0, len(done), _PER_REPORT):
-                await self._proposer.propose(ForgetMirrors(self._node_id, tuple(done[start : start + _PER_REPORT])))
-        except ConsensusError as error:
-            log.info("copies_not_reported", reason=str(error))
+        parts = (tuple(done[start : start + _PER_REPORT]) for start in range(0, len(done), _PER_REPORT))
+        if not await try_commands(self._proposer, (ForgetMirrors(self._node_id, keys) for keys in parts)):
             return False
         return not left
 

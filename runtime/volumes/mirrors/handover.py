@@ -9,11 +9,10 @@ from contextlib import ExitStack, contextmanager
 import structlog
 import trio
 
-from consensus.commands import AnyCommand, CancelHandover, FinishHandover, StopForHandover
-from consensus.log.errors import ConsensusError
+from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.model.volume_group import Handover, VolumeGroup
-from consensus.outcomes import Refusal
 from consensus.queries.volume_groups import list_placed_users
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
@@ -86,7 +85,7 @@ class HandoverSteps:
         except _GivenUp as error:
             log.warning("move_given_up", volumes=self._group.volumes, to=self._handover.to, reason=str(error))
             cancel = CancelHandover(self._group.volumes[0], self._handover.since_s, str(error))
-            while await self._propose(cancel):  # noqa: ASYNC110 (a leader may appear at any time)
+            while not (await try_command(self._proposer, cancel)).is_accepted:  # noqa: ASYNC110 (a leader may appear at any time)
                 await trio.sleep(_RETRY_S)
 
     def _is_stopping(self) -> bool:
@@ -104,7 +103,7 @@ class HandoverSteps:
                     break
             # An update may have brought other images during a long first copy.
             await self._pull_images()
-            if problem := await self._propose(stop):
+            if problem := (await try_command(self._proposer, stop)).problem:
                 if problem != reported:
                     log.info("move_waits", volumes=self._group.volumes, reason=problem)
                 reported = problem
@@ -198,12 +197,5 @@ class HandoverSteps:
             return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"
         request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=dict.fromkeys(group.keys, last.round))
         engine_names = await self._nodes.call(self._handover.to, PREPARE, request)
-        return await self._propose(FinishHandover(group.id, group.epoch, self._handover.since_s, engine_names))
-
-    async def _propose(self, command: AnyCommand) -> str:
-        """Return why the command had no effect, or may have had none; "" if it had."""
-        try:
-            outcome = (await self._proposer.propose(command)).outcome
-        except ConsensusError as error:
-            return str(error)
-        return outcome.message if isinstance(outcome, Refusal) else ""
+        finish = FinishHandover(group.id, group.epoch, self._handover.since_s, engine_names)
+        return (await try_command(self._proposer, finish)).problem

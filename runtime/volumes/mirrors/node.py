@@ -13,6 +13,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.peers.nodes import Nodes
+from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
@@ -24,7 +25,6 @@ from runtime.volumes.mirrors.services import MIRROR_STATUS, PREPARE
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.wire import SERVICE
-from runtime.volumes.mirrors.workers import Work, Workers
 from runtime.volumes.mirrors.writer import GroupWriter, WriterDeps, map_live_copies
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
 from runtime.volumes.provider import VolumeProvider

@@ -6,21 +6,21 @@ from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-import structlog
 import trio
 from msgspec import Struct
 
 from consensus.commands import ReportMirror
-from consensus.log.errors import ConsensusError
 from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import Handover, Mirror, VolumeGroup
 from consensus.queries.volume_copies import find_live_copy
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import Nodes
+from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.freezer import find_switches
 from runtime.volumes.mirrors.handover import HandoverSteps
@@ -28,10 +28,7 @@ from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Link
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.wire import Follow
-from runtime.volumes.mirrors.workers import Work, Workers
 from runtime.volumes.uses import VolumeUses
-
-log = structlog.get_logger()
 
 
 class WriterDeps(Struct, frozen=True, kw_only=True):
@@ -118,10 +115,7 @@ class GroupWriter:
             await link.wait_changed()
             group, is_current = self.group, link.is_current
             if is_current is not None and Mirror(link.node_id, not is_current) in group.mirrors:
-                try:
-                    await self._deps.proposer.propose(ReportMirror(group.id, group.epoch, link.node_id, is_current))
-                except ConsensusError as error:
-                    log.info("copies_not_reported", reason=str(error))
+                await try_command(self._deps.proposer, ReportMirror(group.id, group.epoch, link.node_id, is_current))
 
     async def _hand_over(self, handover: Handover, link: Link, rounds: Rounds) -> None:
         deps = self._deps

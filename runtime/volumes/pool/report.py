@@ -42,4 +42,4 @@ def make_pool_reporter(
         with trio.move_on_after(RECHECK_S if has_problem else float("inf")):
             await changed.wait()
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, what="pool", due=find_due, changed=wait_for_change)
+    return NodeReporter(node_id, boot_id, fsm, proposer, due=find_due, changed=wait_for_change)

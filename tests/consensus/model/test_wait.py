@@ -6,8 +6,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from consensus.model.older_messages import read_wait
 from consensus.model.task import Task, TaskStatus
-from consensus.model.wait import AwaitedApp, AwaitsApps, AwaitsRoom, AwaitsWriter, Wait, sentence, wait_in
+from consensus.model.wait import AwaitedApp, AwaitsApps, AwaitsRoom, AwaitsWriter, Wait, sentence
 
 RELEASED_MESSAGES: list[tuple[Wait, str]] = [
     (
@@ -38,7 +39,7 @@ def test_a_waiting_task_does_not_lack_a_place(wait: Wait, message: str) -> None:
 
 
 def test_other_messages_mean_that_no_node_has_a_place_for_the_task() -> None:
-    assert wait_in(NO_ROOM) is None
+    assert read_wait(NO_ROOM) is None
     assert replace(PENDING, placement_message=NO_ROOM).lacks_place
     assert not PENDING.lacks_place
     assert not replace(PENDING, placement_message=NO_ROOM, node_id="n1").lacks_place

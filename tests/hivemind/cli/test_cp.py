@@ -14,6 +14,7 @@ import pytest
 from hivemind.cli.exits import Exit
 from runtime.container_access import FileMissing
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
+from tests.support.archives import unpack
 
 __all__ = ["bridge", "hivemind", "world"]
 
@@ -40,7 +41,7 @@ class Files:
 
     async def write_files(self, task: Any, path: str, pieces: AsyncIterator[bytes], *, container: str = "") -> None:
         with tarfile.open(fileobj=io.BytesIO(b"".join([piece async for piece in pieces]))) as archive:
-            archive.extractall(self.root / path.strip("/"), filter="tar")
+            unpack(archive, self.root / path.strip("/"), keeps_modes=True)
 
 
 @pytest.fixture

@@ -15,15 +15,15 @@ from api.interfaces.cloud_instance import CloudAway, CloudError, CloudRefusal, I
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.log.features import LEVEL
-from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec
+from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec, MachineStage
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import CopyName, LiveCopy
 from consensus.model.volume_group import PoolReport, VolumePolicy
-from consensus.queries import machine_progress
 from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_order
+from consensus.queries.machine_progress import make_stage_report
 from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import BrokenMachine, Order
 from hivemind.cloud.machines import CloudMachines
@@ -220,34 +220,39 @@ async def test_a_machine_that_never_joins_is_reported_and_deleted(autojump_clock
     assert "machine m1: the machine did not join within 20 min: it has not reported to any node" in alert.message
 
 
-def report(world: World, message: str) -> None:
-    world.feed.accepted(c.ReportCloudMachine(name="m1", operation="op1", phase=MachinePhase.CREATED, message=message))
+def report(world: World, stage: MachineStage | None, text: str = "") -> None:
+    if stage is not None:
+        world.feed.accepted(make_stage_report(world.feed.state, world.fsm(), stage, text))
 
 
 @pytest.mark.parametrize(
     ("reported", "listed", "cause", "no_cause"),
     [
-        ("", {}, "These addresses are private, so `network` must be", "install"),
-        ("", {"state": "stopped"}, "the provider shows it as stopped", "reach"),
-        ("", {"id": "another", "operation": "another"}, "the provider no longer has it", "reach"),
-        (machine_progress.STARTED, {}, "did not end. It has no public address", "reach"),
+        (None, {}, "These addresses are private, so `network` must be", "install"),
+        (None, {"state": "stopped"}, "the provider shows it as stopped", "reach"),
+        (None, {"id": "another", "operation": "another"}, "the provider no longer has it", "reach"),
+        (MachineStage.INSTALLING, {}, "did not end. It has no public address", "reach"),
         (
-            f"{machine_progress.FAILED}: no pip",
+            MachineStage.INSTALL_FAILED,
             {"public_ip": "192.0.2.1"},
             "its installation failed: no pip",
             "NAT",
         ),
-        (machine_progress.INSTALLED, {}, "no node has admitted it. It must reach", "http"),
+        (MachineStage.INSTALLED, {}, "no node has admitted it. It must reach", "http"),
     ],
 )
 async def test_the_cause_of_a_missing_node_fits_what_was_seen(
-    autojump_clock: trio.testing.MockClock, reported: str, listed: dict[str, str], cause: str, no_cause: str
+    autojump_clock: trio.testing.MockClock,
+    reported: MachineStage | None,
+    listed: dict[str, str],
+    cause: str,
+    no_cause: str,
 ) -> None:
     world = World()
     await world.lead(10, world.order)
     at, instance, order = world.made[0]
     world.made[0] = (at, replace(instance, **listed), order)
-    report(world, reported)
+    report(world, reported, "no pip" if reported is MachineStage.INSTALL_FAILED else "")
     await world.lead(JOIN_WITHIN_S + 120)
     assert world.fsm().phase is MachinePhase.FAILED
     assert cause in world.fsm().message
@@ -257,9 +262,9 @@ async def test_the_cause_of_a_missing_node_fits_what_was_seen(
 async def test_a_machine_that_has_joined_shows_no_earlier_error(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     await _joined(world)
-    report(world, f"{machine_progress.FAILED}: apt is locked")
+    report(world, MachineStage.INSTALL_FAILED, "apt is locked")
     await world.lead(10)
-    assert world.fsm().message == "it has joined"
+    assert (world.fsm().message, world.fsm().stage) == ("it has joined", MachineStage.JOINED)
 
 
 async def test_a_broken_machine_is_deleted_and_a_refusal_of_that_is_shown(

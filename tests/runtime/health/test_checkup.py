@@ -7,14 +7,15 @@ from typing import Any
 
 import pytest
 
-from consensus.model.task import Health
+from consensus.model.task import Health, TaskStatus
 from runtime.health.checkup import (
     HISTORY_LENGTH,
     READY_WITHIN_S,
     CheckName,
     Checkup,
     Verdict,
-    adopted_verdict,
+    adopt_verdict,
+    blame_check,
     first_verdict,
 )
 from runtime.health.plan import Action, Checks, CommandTarget, ProbePlan, Rules
@@ -69,10 +70,10 @@ def test_a_readiness_check_only_keeps_requests_away() -> None:
     ]
     assert checkup.verdict.message == "readiness_check: x"
     assert _health(_give(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
-    assert _give(checkup, "health_check", "y") == [Verdict(Health.UNHEALTHY, "health_check: y")]
-    assert _give(checkup, "health_check", "") == [Verdict(Health.UNREADY, "readiness_check: x")]
+    assert _give(checkup, "health_check", "y") == [blame_check(Health.UNHEALTHY, "health_check", "health_check: y")]
+    assert _give(checkup, "health_check", "") == [blame_check(Health.UNREADY, "readiness_check", "readiness_check: x")]
     assert _give(checkup, "readiness_check", "") == [Verdict(Health.HEALTHY)]
-    assert _give(checkup, "health_check", "z") == [Verdict(Health.DEGRADED, "health_check: z")]
+    assert _give(checkup, "health_check", "z") == [blame_check(Health.DEGRADED, "health_check", "health_check: z")]
 
 
 def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> None:
@@ -106,7 +107,9 @@ def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
         pauses.append(checkup.pause_s("startup_check", at_s))
         assert checkup.record("startup_check", "b", at_s).health is Health.STARTING
     assert pauses == [1.0, 2.0, 4.0, START_INTERVAL_S, START_INTERVAL_S]
-    assert checkup.record("startup_check", "c", 21.0) == Verdict(Health.UNHEALTHY, "startup_check: c")
+    assert checkup.record("startup_check", "c", 21.0) == blame_check(
+        Health.UNHEALTHY, "startup_check", "startup_check: c"
+    )
     slow = _checkup(startup=PLAN)
     assert _health([slow.record("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]) == [
         *(Health.STARTING, Health.STARTING, Health.UNHEALTHY)
@@ -118,13 +121,13 @@ def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
 
 def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
     checkup = _checkup(post_start=ACTION, health=PLAN)
-    assert checkup.verdict == Verdict(Health.STARTING, "post_start is running")
+    assert checkup.verdict == blame_check(Health.STARTING, "post_start", "post_start is running")
     assert (checkup.awaits_post_start, checkup.due) == (True, ())
     assert checkup.record_post_start("", 1.0) == Verdict(Health.STARTING)
     assert (checkup.awaits_post_start, checkup.due) == (False, ("health_check",))
     assert _checkup(post_start=ACTION).record_post_start("", 1.0) == Verdict(Health.HEALTHY)
     failed = _checkup(post_start=ACTION).record_post_start("exit code 3", 1.0)
-    assert failed == Verdict(Health.UNHEALTHY, "post_start: exit code 3")
+    assert failed == blame_check(Health.UNHEALTHY, "post_start", "post_start: exit code 3")
     assert failed.awaits_post_start
 
 
@@ -143,19 +146,23 @@ def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
 def test_a_restarted_daemon_continues_with_the_check_that_was_due(
     health: Health, message: str, post_start: bool, due: tuple[str, ...]
 ) -> None:
-    since = adopted_verdict(health, message)
+    since = adopt_verdict(TaskStatus(health=health, message=message))
     checkup = _checkup(since, post_start=ACTION, startup=PLAN, health=PLAN, readiness=PLAN)
     assert checkup.verdict.health is health
     assert (checkup.awaits_post_start, checkup.due) == (post_start, due)
 
 
 def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
-    checkup = _checkup(adopted_verdict(Health.UNREADY, "readiness_check: no"), health=PLAN, readiness=PLAN)
-    assert _give(checkup, "health_check", "") == [Verdict(Health.UNREADY, "readiness_check: no")]
+    checkup = _checkup(
+        adopt_verdict(TaskStatus(health=Health.UNREADY, message="readiness_check: no")), health=PLAN, readiness=PLAN
+    )
+    assert _give(checkup, "health_check", "") == [blame_check(Health.UNREADY, "readiness_check", "readiness_check: no")]
     assert _give(checkup, "readiness_check", "no", "") == [
-        Verdict(Health.UNREADY, "readiness_check: no"),
+        blame_check(Health.UNREADY, "readiness_check", "readiness_check: no"),
         Verdict(Health.HEALTHY),
     ]
     # Whether an unhealthy container is ready must be found out first.
-    checkup = _checkup(adopted_verdict(Health.UNHEALTHY, "health_check: no"), health=PLAN, readiness=PLAN)
+    checkup = _checkup(
+        adopt_verdict(TaskStatus(health=Health.UNHEALTHY, message="health_check: no")), health=PLAN, readiness=PLAN
+    )
     assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]

@@ -9,11 +9,12 @@ from ipaddress import ip_address
 import psutil
 import pytest
 import trio
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from consensus.model.findings import describe_closed_ports, is_about_wrong_port, names_closed_port
-from consensus.model.task import Health
+from consensus.model.findings import FindingKind, TaskFinding
+from consensus.model.older_messages import read_findings
+from consensus.model.task import Health, TaskStatus
 from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
 from runtime.health.checkup import Verdict
@@ -36,18 +37,22 @@ def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=
 
 
 @pytest.mark.parametrize(
-    ("sockets", "others"),
+    ("sockets", "others", "listening"),
     [
-        (["tcp 0.0.0.0 80", "tcp :: 80", "tcp :: 443"], "80, 443"),
-        (["tcp 127.0.0.1 8080", "tcp ::1 8080"], "127.0.0.1:8080 only (bind it to 0.0.0.0)"),
+        (["tcp 0.0.0.0 80", "tcp :: 80", "tcp :: 443"], "80, 443", (80, 443)),
+        (["tcp 127.0.0.1 8080", "tcp ::1 8080"], "127.0.0.1:8080 only (bind it to 0.0.0.0)", (8080,)),
     ],
 )
-def test_a_wrong_port_names_those_that_listen(sockets, others):
+def test_a_wrong_port_names_those_that_listen(sockets, others, listening):
     assert judge_for(10, sockets) == Verdict(
-        Health.STARTING, f"nothing listens on 8080 in web-1 yet; it listens on {others}"
+        Health.STARTING,
+        f"nothing listens on 8080 in web-1 yet; it listens on {others}",
+        (TaskFinding(FindingKind.SLOW_START, ((8080, 8080),), listening),),
     )
     assert judge_for(21, sockets) == Verdict(
-        Health.UNREADY, f"nothing listens on 8080 in web-1; it listens on {others}"
+        Health.UNREADY,
+        f"nothing listens on 8080 in web-1; it listens on {others}",
+        (TaskFinding(FindingKind.WRONG_PORT, ((8080, 8080),), listening),),
     )
 
 
@@ -59,14 +64,14 @@ def test_a_process_that_ignores_its_given_port_is_told():
 @pytest.mark.parametrize(("sockets", "cores"), [([], 0.0), (["tcp 0.0.0.0 9300"], 0.5)], ids=["silent", "busy"])
 def test_a_slow_start_is_no_wrong_port(sockets, cores):
     verdict = judge_for(300, sockets, cores=cores)
-    assert (verdict.health, is_about_wrong_port(verdict.message)) == (Health.STARTING, False)
+    assert (verdict.health, verdict.findings[0].kind) == (Health.STARTING, FindingKind.SLOW_START)
     assert judge_for(600, sockets, cores=cores).health is Health.UNREADY
 
 
 def test_a_program_without_ports_says_so_after_some_seconds_and_never_has_a_wrong_port():
     assert judge_for(5, []).message == "nothing listens on 8080 in web-1 yet"
     assert judge_for(11, []).message == "nothing listens on 8080 in web-1 yet; it listens on no TCP port"
-    assert not is_about_wrong_port(judge_for(600, []).message)
+    assert judge_for(600, []).findings[0].kind is FindingKind.CLOSED_PORT
 
 
 def test_one_published_port_is_enough_but_each_route_needs_its_port():
@@ -82,10 +87,21 @@ def test_a_replica_that_serves_keeps_its_requests():
     assert judge_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
 
 
-@given(st.sets(st.integers(1, 30), min_size=1, max_size=8), st.integers(1, 30), st.booleans())
-def test_a_message_is_read_as_it_was_written(ports, port, is_late):
-    message = describe_closed_ports("in-7-9", ports, ["12"], is_late=is_late)
-    assert (names_closed_port(message, port), is_about_wrong_port(message)) == (port in ports, is_late)
+@given(
+    st.sets(st.integers(1, 30), min_size=1, max_size=8),
+    st.sets(st.sampled_from(["tcp :: 80", "tcp 127.0.0.1 81", "tcp ::1 82"])),
+    st.sampled_from([5, 11, 21, 600]),
+)
+def test_older_nodes_read_the_same_finding_from_the_message(ports, sockets, seconds):
+    verdict = judge_for(seconds, sockets, tcp=ports)
+    assert read_findings(verdict.message) == verdict.findings
+
+
+@given(st.sets(st.integers(1, 60), min_size=1), st.integers(1, 60))
+@example(set(range(1, 19, 2)), 17)
+def test_every_closed_port_is_known_however_many_there_are(ports, port):
+    verdict = judge_for(21, ["tcp :: 80"], tcp=ports)
+    assert TaskStatus(message=verdict.message, findings=verdict.findings).is_port_closed(port) is (port in ports)
 
 
 def this_process(address):

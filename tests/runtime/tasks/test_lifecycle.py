@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.findings import FindingKind, Findings, TaskFinding
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction
 from consensus.model.restart import RestartPolicy
 from consensus.model.task import DesiredState, Health, TaskState, TaskStatus
@@ -19,6 +20,10 @@ from tests.runtime.tasks.test_transitions import TASK, Bench, container, died
 
 CHECK = HealthCheck(command=["true"])
 DONE = LifecycleAction(command=["bye", "now"])
+
+
+def pending(check: str) -> Findings:
+    return (TaskFinding(FindingKind.PENDING_CHECK, check=check),)
 
 
 def _bench(**fields: Any) -> Bench:
@@ -36,7 +41,7 @@ def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
     bench.running()
     bench.give(Probed(0, Health.HEALTHY))
     assert bench.status.serves
-    bench.give(Probed(0, Health.UNREADY, "readiness_check: exit code 1"))
+    bench.give(Probed(0, Health.UNREADY, "readiness_check: exit code 1", findings=pending("readiness_check")))
     bench.none(Stop)
     assert not bench.status.serves
     assert bench.only(Report).status.message == "readiness_check: exit code 1"
@@ -67,7 +72,7 @@ def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
     bench = _bench(post_start=DONE)
     bench.running()
     assert (bench.status.health, bench.status.message) == (Health.STARTING, "post_start is running")
-    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3: no table"))
+    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3: no table", findings=pending("post_start")))
     _stopped(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3: no table")
     bench.later()
@@ -80,12 +85,12 @@ def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
 def test_a_failed_post_start_stops_also_a_container_that_is_not_restarted() -> None:
     bench = _bench(post_start=DONE, restart=RestartPolicy(policy="no"))
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3"))
+    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
     _stopped(bench)
     assert (bench.status.state, bench.status.final) == (TaskState.FAILED, True)
     bench = _bench(startup_check=CHECK, restart=RestartPolicy(policy="no"))
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "startup_check: exit code 3"))
+    bench.give(Probed(0, Health.UNHEALTHY, "startup_check: exit code 3", findings=pending("startup_check")))
     bench.none(Stop)
 
 
@@ -93,7 +98,7 @@ def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
     bench = _bench(post_start=DONE)
     bench.task = replace(TASK, run="backup-1")
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3"))
+    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
     _stopped(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3")
     bench.now_s += 100

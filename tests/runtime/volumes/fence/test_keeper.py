@@ -7,13 +7,13 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.findings import FENCED
 from consensus.model.health_check import HealthCheck
 from consensus.model.node import NodeStatus
 from consensus.model.side_container import SideContainer
 from consensus.model.task import HOLDER, Health
 from consensus.model.volume_group import LEASE_S, VolumePolicy
 from consensus.replica.state_machine import StateMachine
+from runtime.tasks.observations import FENCED
 from runtime.volumes.fence.plan import FencePlan
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
 from tests.runtime.volumes.fence.machine import NODE, Machine
@@ -132,7 +132,7 @@ async def test_a_late_lease_pauses_the_traffic_and_is_shown_but_restarts_nothing
         assert not machine.fence.passes()
         machine.engine.exec_exit_code = 1
         await trio.sleep(30)
-        assert (machine.status.health, machine.status.message) == (Health.DEGRADED, FENCED)
+        assert (machine.status.health, machine.status.message) == (Health.DEGRADED, FENCED.message)
         machine.answer_s = machine.engine.exec_exit_code = 0
         await trio.sleep(5)
         assert (machine.status.health, machine.status.message) == (Health.HEALTHY, "")

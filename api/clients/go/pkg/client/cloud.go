@@ -60,7 +60,7 @@ func (c *Client) CloudInstances(ctx context.Context, query Query) (*Page[types.C
 func (c *Client) CreateCloudInstance(
 	ctx context.Context, cloudInstance *types.CloudInstance,
 ) (*types.CloudInstance, error) {
-	body := without(cloudInstance, "created_at", "id", "managed", "message", "node_id", "pool", "private_ip", "public_ip", "state")
+	body := without(cloudInstance, "created_at", "id", "managed", "message", "node_id", "pool", "private_ip", "public_ip", "stage", "state")
 	return one[types.CloudInstance](ctx, c, post, "/cloud/instances", body)
 }
 

@@ -4,9 +4,11 @@ import { get, part } from "../../core/api.js";
 import { useEffect, useState } from "../../core/html.js";
 import { may } from "../../core/session.js";
 
+const isInCrashLoop = (/** @type {any} */ replica) => replica.findings?.some((/** @type {any} */ finding) => finding.kind === "crash_loop");
+
 /** A replica that has started and fails, also between two crashes; undefined if there is none. @param {any} app */
 export const findFailingReplica = (app) =>
-  app.containers.find((/** @type {any} */ one) => one.started_at && (one.status === "failed" || one.health === "unhealthy" || one.message?.startsWith("keeps crashing")));
+  app.containers.find((/** @type {any} */ one) => one.started_at && (one.status === "failed" || one.health === "unhealthy" || isInCrashLoop(one)));
 
 /** The last lines of a replica; "" if there are none, or no replica. @param {any} replica @param {string} namespace */
 export function useLastLines(replica, namespace) {

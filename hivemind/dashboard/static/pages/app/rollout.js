@@ -16,7 +16,7 @@ export function Rollout({ id, app }) {
   const { data, error } = useLive(`/deployments/${part(id)}/status`, { every: 2 });
   const about = useLive(`/deployments/${part(id)}`).data;
   if (!data) return html`<${Problem} error=${error} />`;
-  const waits = /promot/.test(data.message) || data.status === "waiting";
+  const waits = data.awaits === "promotion";
   const where = inNamespace(app.namespace);
   const ended = app.deployment_id !== id;
   const failed = data.failed_replicas ?? [];

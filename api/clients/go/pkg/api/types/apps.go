@@ -912,8 +912,10 @@ type AppContainer struct {
 	Status string `json:"status"`
 	// Health: as in the list of containers, but healthy in place of none, since released clients wait for it.
 	Health string `json:"health"`
-	// Message: why it does not run.
-	Message      string     `json:"message"`
+	// Message: why it does not run, for people.
+	Message string `json:"message"`
+	// Findings: what its node has found, for programs.
+	Findings     *[]Finding `json:"findings"`
 	RestartCount int        `json:"restart_count"`
 	StartedAt    *time.Time `json:"started_at"`
 	// Revision: the revision of the app's history that it runs; null for the one that a rollout brings.
@@ -924,6 +926,26 @@ type AppContainer struct {
 	Retired bool `json:"retired"`
 	// Unchecked: whether it serves without a check, so that its health was not observed; left out if not.
 	Unchecked bool `json:"unchecked"`
+}
+
+// Finding is part of what GET /apps/{app_name} answers. Something that a node has found in a container.
+type Finding struct {
+	// Kind: closed_port, slow_start, wrong_port, crash_loop, fenced, pending_check or awaits_container. Later versions
+	// may add kinds.
+	Kind string `json:"kind"`
+	// Ports: the awaited ports on which nothing listens.
+	Ports []ClosedPorts `json:"ports"`
+	// Listening: up to eight TCP ports on which the program listens instead.
+	Listening []int `json:"listening"`
+	// Check: for pending_check, the field of the spec: post_start, startup_check, health_check or readiness_check;
+	// otherwise empty.
+	Check string `json:"check"`
+}
+
+// ClosedPorts is a range of container ports, with both ends.
+type ClosedPorts struct {
+	First int `json:"first"`
+	Last  int `json:"last"`
 }
 
 // Autoscaled is a change of the number of replicas by autoscaling.

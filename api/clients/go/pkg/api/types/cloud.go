@@ -80,6 +80,9 @@ type CloudInstance struct {
 	NodeID string `json:"node_id,omitempty"`
 	// Pool: the node pool that it belongs to.
 	Pool string `json:"pool,omitempty"`
+	// Stage: how far it is on its way to a node: installing, install_failed, installed or joined; null before its first
+	// report, and if the cluster has not created it.
+	Stage string `json:"stage,omitempty"`
 	// Message: why it failed, or what it waits for.
 	Message string `json:"message,omitempty"`
 	// DiskSizeGb: by default that of the type or the image.

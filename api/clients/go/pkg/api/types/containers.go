@@ -17,9 +17,12 @@ type Container struct {
 	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.
 	Standby bool `json:"standby"`
 	// Retired: whether it is being removed.
-	Retired      bool            `json:"retired"`
-	Status       string          `json:"status"`
-	Message      string          `json:"message"`
+	Retired bool   `json:"retired"`
+	Status  string `json:"status"`
+	// Message: the reason for its state, for people.
+	Message string `json:"message"`
+	// Findings: what its node has found in the main container, for programs.
+	Findings     []Finding       `json:"findings"`
 	NodeID       string          `json:"node_id"`
 	EngineID     string          `json:"engine_id"`
 	CreatedAt    time.Time       `json:"created_at"`
@@ -62,6 +65,7 @@ type ReplicaContainer struct {
 	Health       string     `json:"health"`
 	RestartCount int        `json:"restart_count"`
 	Message      string     `json:"message"`
+	Findings     []Finding  `json:"findings"`
 	ExitCode     *int       `json:"exit_code"`
 	StartedAt    *time.Time `json:"started_at"`
 	FinishedAt   *time.Time `json:"finished_at"`

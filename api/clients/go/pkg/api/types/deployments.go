@@ -95,10 +95,12 @@ type DeploymentProgress struct {
 	CurrentStep int    `json:"current_step"`
 	TotalSteps  int    `json:"total_steps"`
 	// CurrentReplicas: the replicas of the target that serve now.
-	CurrentReplicas int              `json:"current_replicas"`
-	TargetReplicas  int              `json:"target_replicas"`
-	Message         string           `json:"message"`
-	FailedReplicas  *[]FailedReplica `json:"failed_replicas"`
+	CurrentReplicas int    `json:"current_replicas"`
+	TargetReplicas  int    `json:"target_replicas"`
+	Message         string `json:"message"`
+	// Awaits: promotion or winner while it waits for that decision of a user; otherwise null.
+	Awaits         string           `json:"awaits"`
+	FailedReplicas *[]FailedReplica `json:"failed_replicas"`
 }
 
 // UpdateResult is the deployment that carries out an update.

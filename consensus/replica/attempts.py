@@ -1,0 +1,78 @@
+"""Proposes the commands that the daemon makes by itself. No user waits for them, so failures are logged, not raised."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.commands import AnyCommand
+from consensus.log.errors import ConsensusError
+from consensus.outcomes import AnyOutcome, Refusal
+from consensus.replica.proposer import Proposer
+
+log = structlog.get_logger()
+
+RETRY_S = 1.0
+"""The pause between attempts. Each of them has already waited some seconds for a leader."""
+
+
+class Attempt(Struct, frozen=True):
+    """The result of one proposal.
+
+    Attributes:
+        outcome: the cluster's answer; None if none came. The command may then be applied later, or never.
+        problem: why the command was refused or not answered, for people; "" if it was accepted.
+    """
+
+    outcome: AnyOutcome | None
+    problem: str = ""
+
+    @property
+    def is_answered(self) -> bool:
+        return self.outcome is not None
+
+    @property
+    def is_refused(self) -> bool:
+        return isinstance(self.outcome, Refusal)
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the command is known to have had its effect."""
+        return self.is_answered and not self.is_refused
+
+
+async def try_command(proposer: Proposer, command: AnyCommand) -> Attempt:
+    """Propose a command once."""
+    try:
+        outcome = (await proposer.propose(command)).outcome
+    except ConsensusError as error:
+        log.info("command_not_answered", command=type(command).__name__, reason=str(error))
+        return Attempt(None, str(error))
+    if isinstance(outcome, Refusal):
+        log.info("command_refused", command=type(command).__name__, reason=outcome.message)
+        return Attempt(outcome, outcome.message)
+    return Attempt(outcome)
+
+
+async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bool:
+    """Propose commands in order, and return whether all were accepted.
+
+    A refusal stops no other command. After a missing answer the rest is left out: each would wait for a leader again.
+    """
+    are_accepted = True
+    for command in commands:
+        attempt = await try_command(proposer, command)
+        if not attempt.is_answered:
+            return False
+        are_accepted = are_accepted and attempt.is_accepted
+    return are_accepted
+
+
+async def insist(proposer: Proposer, command: AnyCommand) -> AnyOutcome:
+    """Propose a command until the cluster answers, and return the answer. Applying it twice must do no harm."""
+    while (outcome := (await try_command(proposer, command)).outcome) is None:  # noqa: ASYNC110
+        await trio.sleep(RETRY_S)
+    return outcome

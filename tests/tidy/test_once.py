@@ -1,0 +1,52 @@
+"""Small mechanisms exist once. A module that writes one again is told which function to call."""
+
+import re
+
+import pytest
+
+from tests.tidy.sources import sources
+
+MECHANISMS = {
+    "a task for each wanted key is `Workers` of runtime/supervision/workers.py": (
+        r"dict\[.*CancelScope",
+        {
+            "runtime/supervision/workers.py": "the mechanism",
+            "api/dispatch/request_socket.py": "requests, which their client cancels",
+            "api/graphql/socket.py": "subscriptions, which their client cancels",
+            "hivemind/peer/inbound.py": "calls, which their caller cancels",
+            "hivemind/cluster/leader_calls.py": "calls, which a change of the leader cancels",
+            "runtime/health/prober.py": "probes, which a task's lifecycle starts and stops",
+            "runtime/network/group_proxy.py": "flows, which packets begin",
+            "runtime/tasks/driver.py": "operations, which a task's lifecycle starts and cancels",
+        },
+    ),
+    "a command of the daemon is proposed by the functions of consensus/replica/attempts.py": (
+        r"\.propose\(.*\n\s+except ConsensusError",
+        {
+            "consensus/replica/attempts.py": "the mechanism",
+            "api/auth/journal.py": "it names the user as the origin",
+            "hivemind/credentials/password_reset.py": "a user waits for the answer",
+            "hivemind/lifecycle/admitting.py": "a newcomer waits for the answer",
+            "hivemind/lifecycle/presence.py": "a daemon that stops has little time",
+            "hivemind/lifecycle/shutdown.py": "a daemon that stops has little time",
+            "hivemind/orchestrator/term.py": "a round ends at the first missing answer, with a timeout of its own",
+        },
+    ),
+    "alerts are made equal to problems by the functions of hivemind/orchestrator/alerts.py": (
+        r"(?<!class )\b(RaiseAlert|raise_alert)\(",
+        {
+            "hivemind/orchestrator/alerts.py": "the mechanism",
+            "hivemind/orchestrator/mass_loss.py": "its alert is the record that rescheduling is held",
+        },
+    ),
+}
+
+
+@pytest.mark.parametrize("advice", MECHANISMS)
+def test_a_mechanism_is_not_written_again(advice: str) -> None:
+    pattern, known = MECHANISMS[advice]
+    assert {
+        each.name
+        for each in sources("api", "hivemind", "runtime", "consensus/replica")
+        if re.search(pattern, each.text)
+    } == known.keys(), advice
