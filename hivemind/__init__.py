@@ -24,5 +24,6 @@ peer/           the channel between nodes, and their trust in each other
 observability/  log and metrics; exports/: to other systems; alerting/: alerts to their receivers
 
 cli/            the command line; client/: the Python client
+deploying/      deploys a project, for the command line and for pushes; terminal/: prints results and progress
 dashboard/      the pages at ``/``; manual/: those at ``/docs``, from the Markdown in docs/
 """

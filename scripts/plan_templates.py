@@ -34,8 +34,8 @@ from api.formats.compose.project import translate_project
 from consensus.commands import StartNode
 from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
-from hivemind.cli.commands.stacks.builds import add_images
-from hivemind.cli.commands.stacks.clones import parse_source
+from hivemind.deploying.builds import add_images
+from hivemind.deploying.clones import parse_source
 from runtime.pipelines.git_urls import CheckoutFailed
 from scripts.template_layouts import BrokenTemplate, lay_out_coolify, lay_out_dokploy
 from tests.api.conftest import Client, World

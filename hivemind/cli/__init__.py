@@ -4,13 +4,13 @@ commands/             the commands, in a package for each group of nouns
 compat/               translates the commands of Docker, Swarm, docker compose, kubectl and Nomad
 connection/           the connection of a command to its cluster, and its namespace
 inputs/               reads what users give to commands: files, passwords, times and selectors
-output/               prints results as tables, JSON, YAML or by templates
+output/               prints the results that need more than a table
 specs/                turns flags and files into the specs of apps and jobs
 templates/            commands and flags that many nouns share
-waits/                waits for replicas, deployments and drains, and says why they do not finish
+waits/                waits for drains, reboots and upgrades
 command_table.py      all commands and where they are
 docker_names.py       explains the names that docker compose gives to the things of a project
-exits.py              exit codes, and the mapping from client errors to them
+exits.py              prints the errors of requests, and maps them to exit codes
 generated_nouns.py    the nouns whose commands follow from their description in the API
 help.py               ``hivemind help``: the help of commands, and the manual's pages
 installed_version.py  the version of this program

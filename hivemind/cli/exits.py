@@ -1,34 +1,20 @@
-"""Exit codes, and the mapping from client errors to them."""
+"""Prints the errors of requests, and maps them to exit codes."""
 
 from __future__ import annotations
 
-import enum
 import errno
 import os
 import re
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import Any, NoReturn
 
 import click
 
 from hivemind.client import ApiError, ClientError, ServerUnreachable, UntrustedServer
 from hivemind.exception_groups import first_error
-
-
-class Exit(enum.IntEnum):
-    GENERAL = 1
-    USAGE = 2
-    CONNECTION = 3
-    AUTHENTICATION = 4
-    PERMISSION = 5
-    NOT_FOUND = 6
-    CONFLICT = 7
-    INTERRUPTED = 130
-    VULNERABLE = 8
-    """Of `image scan`."""
-
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import warn_only_once
 
 LIST_NAMESPACES = "hivemind.list_namespaces"
 """The key in click's `meta` of a function that returns the names of the cluster's namespaces, to explain errors."""
@@ -125,30 +111,6 @@ def report(errors: Sequence[ApiError]) -> None:
         sys.exit(choose_exit_code(errors[0]))
 
 
-def print_remark(text: str) -> None:
-    """Prints a line to standard error, where a terminal gets it folded between words."""
-    if sys.stderr.isatty():
-        # Its import brings three compressors, which commands without a remark do not need.
-        import shutil
-
-        text = click.wrap_text(text, shutil.get_terminal_size().columns, subsequent_indent="  ")
-    click.echo(text, err=True)
-
-
-@contextmanager
-def explain_interrupt(text: str) -> Iterator[None]:
-    """Ctrl-C ends only the wait: prints `text`, which says what goes on, and exits as a shell does."""
-    interrupted = False
-    try:
-        yield
-    except* KeyboardInterrupt:
-        interrupted = True
-    if interrupted:
-        click.echo(err=True)
-        print_remark(text)
-        sys.exit(Exit.INTERRUPTED)
-
-
 def _exit_on_error(error: OSError) -> NoReturn:
     """For a file that cannot be used, and for a full disk behind standard output."""
     name = "" if error.filename is None else f"{error.filename}: "
@@ -164,7 +126,8 @@ class ExitCodes(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
-            return super().invoke(ctx)
+            with warn_only_once():
+                return super().invoke(ctx)
         except ClientError as error:
             problem = error
         except KeyboardInterrupt:

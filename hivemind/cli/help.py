@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 import click
 
-from hivemind.cli.output.table import compute_widths, lay_out_row
 from hivemind.cli.synonyms import canonicalise
 from hivemind.manual.pages import Page, pages
 from hivemind.manual.terminal import page_text, topics_text
+from hivemind.terminal.table import compute_widths, lay_out_row
 
 _WIDEST = 100
 """Longer lines are hard to read."""

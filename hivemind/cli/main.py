@@ -7,8 +7,8 @@ import click
 from hivemind.cli.command_table import CommandTable
 from hivemind.cli.connection.completed_names import complete_names
 from hivemind.cli.connection.session import add_outer_options
-from hivemind.cli.output.terminal_text import protect_terminal
 from hivemind.cli.synonyms import Words
+from hivemind.terminal.terminal_text import protect_terminal
 
 
 def _prepare(name: str, command: click.Command) -> None:

@@ -1,13 +1,12 @@
 """The step `deploy` of pipelines whose target is a stack.
 
-A child process runs the code of the command line (`hivemind.cli.commands.stacks.from_checkout`), so a push deploys
-exactly as a person would. It reaches this node's API by a port on loopback that is open only meanwhile, because the
-usual port may be at another address, or ask for client certificates.
+A child process runs the same code as the command line (`hivemind.deploying`), so a push deploys exactly as a person
+would. It reaches this node's API by a port on loopback that is open only meanwhile, because the usual port may be at
+another address, or ask for client certificates.
 """
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -24,6 +23,7 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.replica.state_machine import StateMachine
+from hivemind.deploying.from_checkout.start import COMMAND
 from hivemind.node.stack_variables import read_variables
 from runtime.backoff import Backoff
 from runtime.pipelines.progress import Progress
@@ -32,12 +32,6 @@ from runtime.pipelines.stack_process import run_order
 from runtime.pipelines.tools import StepFailed
 
 _MOST_TRIES = 8
-_START = (
-    "import sys; sys.path.insert(0, sys.argv.pop(1));"
-    " from hivemind.cli.commands.stacks.from_checkout.main import main; main()"
-)
-"""The isolated mode of Python finds installed packages only, but in development this one is not among them."""
-_COMMAND = (sys.executable, "-I", "-u", "-X", "utf8", "-c", _START, str(Path(__file__).parents[2]))
 
 
 class StackDeploys:
@@ -91,7 +85,7 @@ class StackDeploys:
                     token=run_tokens.issue(_make_claims(pipeline, run), self.key),
                 )
                 progress.hide([order.token])
-                code, reason = await run_order(_COMMAND, order, listener, self._to_api, progress)
+                code, reason = await run_order(COMMAND, order, listener, self._to_api, progress)
             if code == 0:
                 return
             if code != TRY_AGAIN or tries == _MOST_TRIES:

@@ -30,9 +30,9 @@ from consensus.encoding import bounded_yaml
 from consensus.model import path_patterns
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.path_patterns import PathPatterns
-from hivemind.cli.commands.helm import sources as helm_chart
-from hivemind.cli.commands.stacks import apply
 from hivemind.cli.inputs import spec_file
+from hivemind.deploying.charts import load_values
+from hivemind.deploying.manifests import read_documents
 from runtime.tar_headers import BoundedMember
 
 ROOT = Path(__file__).parents[2]
@@ -75,8 +75,8 @@ def archive(files: dict[str, str | bytes]) -> bytes:
 READERS: dict[str, Callable[[Path], object]] = {
     "compose file": lambda path: compose(path.read_text()),
     "app or pipeline file": spec_file.read_body,
-    "manifest": lambda path: list(apply.read_documents(str(path))),
-    "values": lambda path: helm_chart.load_values(str(path)),
+    "manifest": lambda path: list(read_documents(str(path))),
+    "values": lambda path: load_values(str(path)),
     "chart": lambda path: read_archive(archive({"values.yaml": path.read_text()})),
 }
 

@@ -17,9 +17,9 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget
 from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
-from hivemind.cli.output.printing import format_yaml
 from hivemind.exports import log_formats
 from hivemind.exports.log_lines import LogOrigin, LogPart, Position
+from hivemind.terminal.printing import format_yaml
 from runtime.container_access import LogLine
 
 PIECES = [

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.store.state import State
-from hivemind.cli.output.readable import format_ports
 from hivemind.orchestrator.dry_run import dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.terminal.readable import format_ports
 from runtime.network.dns import names
 from runtime.network.nft.compiler import Compiler
 from runtime.proxy.plan import app_targets

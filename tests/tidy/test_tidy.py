@@ -97,3 +97,10 @@ def imported(node: ast.Import | ast.ImportFrom) -> set[str]:
 def test_the_swallow_check_itself(code: str, swallowed: bool) -> None:
     handlers = [node for node in ast.walk(ast.parse(code)) if isinstance(node, ast.ExceptHandler)]
     assert [swallows_everything(handler) for handler in handlers] == [swallowed]
+
+
+def test_a_deploy_needs_no_running_command() -> None:
+    """A node deploys pushes without the command line."""
+    needs = re.compile(r"click\.(Context|get_current_context|pass_context)")
+    found = [place for place, line in lines("hivemind/deploying", "hivemind/terminal") if needs.search(line)]
+    assert not found, ", ".join(found)

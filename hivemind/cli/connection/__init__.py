@@ -2,7 +2,7 @@
 
 completed_names.py  the names of apps, nodes and other resources as arguments of commands, which shells complete
 link.py             decides how a command reaches its cluster: by TLS with a pinned CA wherever that can be had
-listing.py          reads all pages of a list
+listing.py          finds apps by their labels
 other_nodes.py      chooses another node of the cluster when the node of the login is off
 own_namespace.py    keeps commands that delete or stop something from what is in another namespace
 saved_contexts.py   the clusters that `login` has saved, in ~/.hivemind/contexts.json

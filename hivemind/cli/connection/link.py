@@ -16,8 +16,8 @@ from msgspec import Struct
 
 from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.saved_contexts import Context
-from hivemind.cli.exits import print_remark
 from hivemind.client.errors import ServerUnreachable, UntrustedServer
+from hivemind.terminal.remarks import print_remark
 
 FINGERPRINT_VARIABLE = "HIVEMIND_CA_FINGERPRINT"
 _COMPARE = "`hivemind admin ca --fingerprint` on a node prints the right one"

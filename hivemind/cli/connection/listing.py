@@ -1,18 +1,16 @@
-"""Reads all pages of a list."""
+"""Finds apps by their labels."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from hivemind.cli.connection.session import Session
+from hivemind.deploying.connection import fetch_all_rows
 
 if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
-
-_PAGE = 1000
+    pass
 
 
 def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
@@ -29,24 +27,3 @@ def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
     if not found:
         raise click.UsageError(f"--selector: no app has the label {selector}")
     return found
-
-
-def fetch_all_rows(
-    session: Session, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
-) -> list[dict[str, Any]]:
-    """Return all items of the list at `path`, which the answers have under `key`. Filters in `query` may be None.
-
-    `look` gets each page.
-    """
-
-    async def collect(client: AsyncRequests) -> list[dict[str, Any]]:
-        rows: list[dict[str, Any]] = []
-        offset: int | None = 0
-        while offset is not None:
-            data = await client.get(path, limit=_PAGE, offset=offset, **query)
-            rows += data[key]
-            look(data)
-            offset = data["pagination"]["next_offset"]
-        return rows
-
-    return session.ask(collect)

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 from hivemind.cli.connection.link import Link, list_saved_nodes
-from hivemind.cli.exits import print_remark
 from hivemind.client.errors import ServerUnreachable
 from hivemind.client.http_connection import Unconnected, connect_to, has_proxy
+from hivemind.terminal.remarks import print_remark
 
 _HEAD_START_S = 1.0
 """How long only the node of the login is tried. A machine without power refuses nothing, so it has to time out."""

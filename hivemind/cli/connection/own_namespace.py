@@ -15,7 +15,7 @@ import click
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import TYPED
-from hivemind.cli.exits import print_remark
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client import ApiError

@@ -101,6 +101,9 @@ class Session(Struct, frozen=True, dict=True):
         credentials = None if anonymous else self.credentials
         return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
 
+    def in_namespace(self, namespace: str) -> Session:
+        return replace(self, namespace=namespace)
+
     def qualify(self, name: str) -> str:
         """Return `name` as an argument of a suggested command, with the namespace that this command was given."""
         return name if self.namespace is None or "/" in name else f"{name} -n {self.namespace}"
@@ -193,9 +196,9 @@ class Outputs(click.Choice[str]):
         value = value.removeprefix("=")  # as in `-o=json`
         if (match := _GO_TEMPLATE.fullmatch(value)) is not None:
             # Imported here, because the engine takes long.
-            from hivemind.cli.output.go_template import parse_template, read
+            from hivemind.terminal.go_template import parse_template
 
-            template = read(Path(match["value"])) if match["file"] else match["value"]
+            template = _read_template(Path(match["value"])) if match["file"] else match["value"]
             try:
                 parse_template(template)
             except ValueError as error:
@@ -208,6 +211,14 @@ class Outputs(click.Choice[str]):
             example = "go-template='{{.metadata.name}}'" if "template" in kind else "jsonpath='{.metadata.name}'"
             self.fail(f"{kind!r}: use -o {example}, or -o json", param, ctx)
         return "table" if value == "wide" and value not in self.choices else super().convert(value, param, ctx)
+
+
+def _read_template(file: Path) -> str:
+    """Return the template in `file`; `-` is standard input. Raises click.UsageError."""
+    from hivemind.cli.inputs.data_source import read_file
+    from hivemind.cli.inputs.spec_file import decode_text
+
+    return decode_text(read_file(file), file, fault="is no template").replace("\r\n", "\n")
 
 
 OUTPUTS = Outputs(["table", "json", "yaml"])
@@ -279,7 +290,7 @@ def pass_session(
                 **{name: value for name, value in _read_context(cluster).items() if name not in by_flag},
             }
         if "." in (chosen["namespace"] or ""):
-            from hivemind.cli.inputs.compose_files import resolve_stack
+            from hivemind.deploying.compose_files import resolve_stack
 
             chosen["namespace"] = resolve_stack(str(chosen["namespace"]))
         given = "server" in by_flag or context.get_parameter_source("server") is ParameterSource.ENVIRONMENT

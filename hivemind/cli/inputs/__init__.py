@@ -1,6 +1,5 @@
 """Reads what users give to commands: files, passwords, times and selectors.
 
-compose_files.py   which compose files a command means, and the stack that they describe
 data_source.py     reads the values of secrets and the contents of config files
 label_selector.py  kubectl's selectors of labels
 option_groups.py   groups of flags that several commands have

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,35 +11,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from api.formats import text_files
+from hivemind.deploying.input_files import read
 
 if TYPE_CHECKING:
     import yaml
 
 BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
 """The type of a command's `--file`."""
-URLS = ("http://", "https://")
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]{1,17})?")
 _TEXT_FIELDS = ("env", "environment", "labels", "ports")
 """Fields whose scalars stay text. YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true."""
 _WORD_FIELDS = ("encryption", "policy", "proxy_protocol", "tls")
 """Fields that may be `off` or `no`, which YAML would read as false."""
-
-
-def read(file: Path) -> bytes:
-    """Return the contents of `file`; `-` is standard input. Raises OSError."""
-    return sys.stdin.buffer.read() if str(file) == "-" else file.read_bytes()
-
-
-def download(url: str, option: str) -> bytes:
-    """Return the content at the `url` that `option` names. Raises click.UsageError."""
-    import httpx2
-
-    try:
-        answer = httpx2.get(url, follow_redirects=True, timeout=30.0)
-        answer.raise_for_status()
-    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
-        raise click.UsageError(f"{option}: {url}: {error}") from None
-    return answer.content
 
 
 def read_body(file: Path) -> dict[str, Any]:

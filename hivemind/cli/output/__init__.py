@@ -1,12 +1,5 @@
-"""Prints results as tables, JSON, YAML or by templates.
+"""Prints the results that need more than a table.
 
-go_template.py    kubectl's ``-o go-template``: templates in Go's language, with the functions of kubectl
-json_path.py      kubectl's ``-o jsonpath`` and ``-o custom-columns``
 log_lines.py      the lines of several logs beside each other
-printing.py       prints answers: tables for people, JSON and YAML for programs
-progress.py       progress on standard error: a bar on a terminal, otherwise a line for each change
-readable.py       sizes, times and ports as people read them
 replication.py    the copies of volumes as people read them
-table.py          text in columns, aligned by the width of characters in terminals
-terminal_text.py  keeps the text of charts, logs and other users from controlling the terminal
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.exits import print_remark
+from hivemind.terminal.remarks import print_remark
 
 
 class WithContainerArgs(click.Command):

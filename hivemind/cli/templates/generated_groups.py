@@ -35,9 +35,9 @@ def make_group(noun: PlainNoun) -> click.Group:
     # Imported here, because every command imports the list of plain nouns.
     from hivemind.cli.connection.session import Session, pass_session
     from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-    from hivemind.cli.output.printing import show
     from hivemind.cli.templates.verbs import add_list, add_request
     from hivemind.client.address import path_part
+    from hivemind.terminal.printing import show
 
     group = click.Group(noun.command, help=noun.about)
     item_path = noun.path + "/{name}"

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.output.terminal_text import ByteOutput
 from hivemind.client.address import path_part
+from hivemind.terminal.terminal_text import ByteOutput
 
 if TYPE_CHECKING:
     from hivemind.client import Client

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
-from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.output.printing import format_cell, get_field, show
-from hivemind.cli.output.table import escape_controls
-from hivemind.cli.output.terminal_text import get_unfiltered
+from hivemind.terminal.printing import format_cell, get_field, show
+from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.table import escape_controls
+from hivemind.terminal.terminal_text import get_unfiltered
 
 Row = dict[str, Any]
 

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.exits import report
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client import Response

@@ -10,10 +10,10 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit
-from hivemind.cli.output.progress import show_bar
-from hivemind.cli.waits.polling import look_until
 from hivemind.client import Client
+from hivemind.deploying.waits.polling import look_until
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.progress import show_bar
 
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:

@@ -8,8 +8,8 @@ from typing import Any
 import trio
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.output.progress import show_bar
 from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
+from hivemind.terminal.progress import show_bar
 
 _PAUSE_S = 1.5
 _SILENCE_S = 600.0

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-from hivemind.cli.commands.images.build_context import Context, read_context
+from hivemind.deploying.build_context import Context, read_context
 
 
 def _packed(context: Context) -> dict[str, tarfile.TarInfo]:

@@ -20,9 +20,9 @@ from click.testing import CliRunner, Result
 
 from consensus.durable import open_private_file
 from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
 from hivemind.client import Client
+from hivemind.terminal.exit_codes import Exit
 from tests.support.fake_client import connect_cli
 
 Hivemind = Callable[..., Result]

@@ -11,9 +11,9 @@ import click
 import pytest
 
 from consensus.model.pipeline_stack import PipelineStack
-from hivemind.cli.commands.stacks.from_checkout.formats import deploy_files, detect_format, fill_in
-from hivemind.cli.commands.stacks.from_checkout.paths import LEADS_OUT, Checkout
 from hivemind.cli.connection.session import Session
+from hivemind.deploying.from_checkout.formats import deploy_files, detect_format, fill_in
+from hivemind.deploying.from_checkout.paths import LEADS_OUT, Checkout
 from runtime.pipelines.stack_order import StackOrder
 
 OUTSIDE = {
@@ -178,7 +178,7 @@ def test_a_variable_stays_one_text_and_unknown_ones_stay():
 _CONFINED = """
 import json, socket, subprocess, sys
 from pathlib import Path
-from hivemind.cli.commands.stacks.from_checkout import confinement
+from hivemind.deploying.from_checkout import confinement
 from tests.hivemind.cli.test_from_checkout import DEEP_CASES, try_deploy
 
 def attempt(work):

@@ -20,11 +20,11 @@ from hivemind.cli.compat.commands import ANSWERS, MEANINGS, translate_habit
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.compat.kubectl import translate_kubectl
 from hivemind.cli.compat.swarm import translate_swarm
-from hivemind.cli.exits import Exit
 from hivemind.cli.inputs.label_selector import selects
 from hivemind.cli.main import cli
 from hivemind.cli.synonyms import canonicalise
 from hivemind.cli.templates.rows import View
+from hivemind.terminal.exit_codes import Exit
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
+from hivemind.terminal.exit_codes import Exit
 from tests.support.tls_servers import Server, make_ca, server_context, serving
 
 CA, OTHER = make_ca(), make_ca()

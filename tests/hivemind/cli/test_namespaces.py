@@ -17,9 +17,9 @@ from click.testing import CliRunner, Result
 
 from consensus.log.features import LEVEL
 from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
 from hivemind.client import Client
+from hivemind.terminal.exit_codes import Exit
 from tests.api.conftest import World
 from tests.api.test_names import Alike, rows
 from tests.api.test_scopes import scoped

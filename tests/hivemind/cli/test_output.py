@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 
-from hivemind.cli.output import printing as output
-from hivemind.cli.output.printing import show
-from hivemind.cli.output.table import measure_width
+from hivemind.terminal import printing as output
+from hivemind.terminal.printing import show
+from hivemind.terminal.table import measure_width
 
 COLUMNS = {"ID": "id", "NAME": "about.name", "USED BY": "used_by"}
 

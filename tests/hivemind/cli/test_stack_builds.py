@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 from collections.abc import Iterator
+from contextlib import ExitStack
 from itertools import permutations
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,8 +18,8 @@ from click.testing import CliRunner
 
 from api.formats.compose.loader.loading import load
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
-from hivemind.cli.commands.stacks import builds
 from hivemind.cli.main import cli
+from hivemind.deploying import builds
 from tests.support.git_server import GitServer, needs_lfs
 
 
@@ -39,8 +40,8 @@ def test_builds_with_secrets_are_refused_with_what_to_do(key: str, value: str, t
 def test_a_plan_shows_no_digest_for_an_image_that_is_not_built(tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text("services: {web: {build: {dockerfile_inline: FROM scratch}}}")
     project = load([tmp_path / "compose.yaml"], name="shop")
-    with click.Context(cli):
-        image = builds.add_images(project, builds.list_builds(project)).document["services"]["web"]["image"]
+    with ExitStack() as clones:
+        image = builds.add_images(project, builds.list_builds(project, clones)).document["services"]["web"]["image"]
     fields = [{"field": "image", "old": "shop-web", "new": image}, {"field": "user", "old": "1", "new": None}]
     builds.mark_unbuilt_images({"objects": [{"fields": fields}, {}]})
     assert [field["new"] for field in fields] == ["shop-web (to be built)", None]
@@ -69,8 +70,8 @@ class Builder:
         """Return the services that were built, in their order."""
         (self.folder / "compose.yaml").write_text(json.dumps({"services": services}))
         session: Any = SimpleNamespace(run=lambda work: work())
-        with click.Context(cli):
-            found = builds.list_builds(load([self.folder / "compose.yaml"], name="shop"), only)
+        with ExitStack() as clones:
+            found = builds.list_builds(load([self.folder / "compose.yaml"], name="shop"), clones, only)
             pending = list(builds.find_outdated(session, found, again=again))
             builds.build_all(session, pending)
         return [build.service for build in pending]

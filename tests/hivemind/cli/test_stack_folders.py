@@ -12,8 +12,8 @@ import pytest
 from msgspec import Struct
 
 from api.formats.compose.loader.loading import Folder, Project
-from hivemind.cli.commands.stacks.folders import fill_volumes
-from hivemind.cli.inputs.compose_files import find_default_files
+from hivemind.deploying.compose_files import find_default_files
+from hivemind.deploying.folders import fill_volumes
 from runtime.volumes.archive import read_archive
 
 

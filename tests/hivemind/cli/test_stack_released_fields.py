@@ -12,9 +12,9 @@ import pytest
 import yaml
 
 from api.formats.compose.files import FileAccess
-from hivemind.cli.commands.stacks.older_nodes import put_stack
-from hivemind.cli.commands.stacks.stack import read_project
 from hivemind.client.errors import ApiError
+from hivemind.deploying.older_nodes import put_stack
+from hivemind.deploying.project_files import read_project
 from tests.support.cluster import Cluster
 from tests.support.released import RELEASES, ROOT, released_program
 

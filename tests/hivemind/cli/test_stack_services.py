@@ -6,7 +6,7 @@ import click
 import pytest
 
 from api.formats.compose.loader.loading import Project
-from hivemind.cli.commands.stacks.services import scale_services, select_services
+from hivemind.deploying.services import scale_services, select_services
 
 SERVICES = {
     "web": {"image": "nginx", "depends_on": {"api": {"condition": "service_started"}}},

@@ -10,14 +10,14 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.cli.output.terminal_text import ByteOutput
+from hivemind.terminal.terminal_text import ByteOutput
 
 TEXT = "\x1b[31mred\x1b[0m\t\x1b]0;title\x07\x1b[2J\x9b1A"
 SHOWN = "\x1b[31mred\x1b[0m\t\\x1b]0;title\\x07\\x1b[2J\\x9b1A"
 PROGRAM = f"""
 import click, sys
 from hivemind.cli import main
-from hivemind.cli.output.progress import show_bar
+from hivemind.terminal.progress import show_bar
 
 def print_everywhere(**_):
     click.echo({TEXT!r}, color=True)

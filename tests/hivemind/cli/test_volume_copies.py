@@ -10,9 +10,9 @@ import trio
 from click.testing import CliRunner, Result
 
 from consensus.commands import BeginHandover, CancelHandover, DelayHandover
-from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import list_copy_notes
+from hivemind.terminal.exit_codes import Exit
 from tests.api.copied_volumes import CopyWorld
 from tests.hivemind.cli import test_namespaces
 

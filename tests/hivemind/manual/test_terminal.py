@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
-from hivemind.cli.exits import Exit
 from hivemind.cli.main import cli
 from hivemind.manual.pages import pages
+from hivemind.terminal.exit_codes import Exit
 
 
 def shown(*words: str) -> tuple[int, str]:

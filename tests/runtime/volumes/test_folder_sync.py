@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from api.formats.compose.loader.loading import Folder
-from hivemind.cli.commands.stacks.folder_archives import index_folder
+from hivemind.deploying.folder_archives import index_folder
 from runtime.volumes import folder_sync
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.folder_sync import forget_base, sync_folder

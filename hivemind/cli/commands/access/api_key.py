@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import SEVERAL, add_list, run_for_each
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
 
 _COLUMNS = {
     "ID": "id",

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.terminal.printing import show
 
 _COLUMNS = {"NAME": "name", "ROLES": "roles", "MEMBERS": "members", "CREATED": "created_at"}
 

@@ -15,8 +15,8 @@ from hivemind.cli.connection.link import FINGERPRINT_VARIABLE, Link, find_pinned
 from hivemind.cli.connection.other_nodes import choose_node
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
-from hivemind.cli.output.printing import show
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
+from hivemind.terminal.printing import show
 
 
 @click.command()

@@ -7,11 +7,11 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
-from hivemind.cli.output.readable import format_with_unit
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+from hivemind.terminal.readable import format_with_unit
 
 _COLUMNS = {
     "ID": "id",

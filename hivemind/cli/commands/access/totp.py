@@ -9,9 +9,9 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client import ApiError
+from hivemind.terminal.printing import show
 
 
 @click.group()

@@ -8,8 +8,8 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.terminal.printing import show
 
 _COLUMNS = {"ID": "id", "ROLE": "role", "GROUPS": "groups", "TOTP": "totp", "CREATED": "created_at"}
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from hivemind.cli.exits import Exit
 from hivemind.deferred_imports import import_daemon_libraries
 from hivemind.settings import SETTINGS
+from hivemind.terminal.exit_codes import Exit
 
 
 def _add_settings(command: Any) -> Any:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.cli.exits import Exit
+from hivemind.terminal.exit_codes import Exit
 
 _CONFIG = Path("/etc/hivemind/config.yaml")
 

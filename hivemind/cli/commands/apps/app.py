@@ -10,12 +10,12 @@ import click
 from hivemind.cli.commands.apps import replicas as app_replicas
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.output.printing import show
-from hivemind.cli.output.readable import format_ports
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
 from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
-from hivemind.cli.waits.diagnosis import explain_containers
 from hivemind.client.address import path_part
+from hivemind.deploying.waits.diagnosis import explain_containers
+from hivemind.terminal.printing import show
+from hivemind.terminal.readable import format_ports
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -14,13 +14,14 @@ from consensus.model.namespace import DEFAULT
 from hivemind.cli.commands.apps import update as app_update
 from hivemind.cli.connection.own_namespace import confirm_replacing
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit, print_remark
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.specs.app_spec import deploy_body
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.spec_options import add_spec_options
 from hivemind.client.address import path_part
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import print_remark
 
 _MOST_PORTS = 5
 _SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}
@@ -52,7 +53,7 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
         return
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
-        from hivemind.cli.waits.app_progress import wait_for_replicas
+        from hivemind.deploying.waits.app_progress import wait_for_replicas
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
     show(session.output, answer)

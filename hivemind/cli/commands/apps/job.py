@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body, unquote_numbers
-from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.specs.app_spec import add_settings, apply_options, get_mapping, merge
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
@@ -25,9 +22,12 @@ from hivemind.cli.specs.unset import clear, unset_option
 from hivemind.cli.templates.logs import log_options, print_logs
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.waits.run_progress import get_newest_run, wait_for_run
+from hivemind.terminal.printing import print_warnings, show
 
 if TYPE_CHECKING:
-    from hivemind.client import Client
+    pass
 
 _COLUMNS = {
     "NAME": "name",
@@ -155,7 +155,7 @@ def create(session: Session, file: Path | None, wait: bool, **options: Any) -> N
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
     show(session.output, answer)
     if wait and answer["run_id"]:
-        _wait(session, body["name"], answer["run_id"])
+        wait_for_run(session, body["name"], answer["run_id"])
 
 
 class _WithName(WithContainerArgs):
@@ -240,7 +240,7 @@ def trigger(session: Session, name: str, wait: bool) -> None:
     answer = session.ask(lambda client: client.post(f"/jobs/{path_part(name)}/trigger"))
     show(session.output, answer)
     if wait:
-        _wait(session, name, answer["run_id"])
+        wait_for_run(session, name, answer["run_id"])
 
 
 add_request(job, "suspend", "POST", "/jobs/{name}/suspend", "Suspend the schedule of a job.")
@@ -267,37 +267,3 @@ def logs(session: Session, name: str, run_id: str | None, **options: Any) -> Non
     """Show the logs of a run (default: the newest)."""
     chosen = run_id or get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
     print_logs(session, "jobs", name, "runs", chosen, **options)
-
-
-def get_newest_run(job: Mapping[str, Any]) -> str:
-    """Return the id of a job's newest run. Raises click.ClickException if there is none."""
-    if job["last_run_id"] is None:
-        raise click.ClickException(f"job {job['name']!r} has no runs yet")
-    return str(job["last_run_id"])
-
-
-def wait_for_newest(session: Session, name: str, timeout_s: float) -> None:
-    """Wait for the newest run of a job, and raise click.ClickException if it fails or takes longer."""
-    _wait(session, name, get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))), timeout_s)
-
-
-def _wait(session: Session, name: str, run_id: str, timeout_s: float = math.inf) -> None:
-    from hivemind.cli.waits.polling import look_until
-
-    async def work(client: Client) -> dict[str, Any]:
-        run: dict[str, Any] = {}
-
-        async def look() -> bool:
-            nonlocal run
-            run = await client.get(f"/jobs/{path_part(name)}/runs/{run_id}")
-            return run["finished_at"] is not None
-
-        await look_until(look, timeout_s)
-        return run
-
-    run = session.run(work)
-    if run["finished_at"] is None:
-        raise click.ClickException(f"run {run_id} has not finished after {timeout_s:g} s")
-    if run["status"] != "succeeded":
-        raise click.ClickException(f"run {run_id} {run['status']}: {run['message']}")
-    click.echo(f"run {run_id} succeeded")

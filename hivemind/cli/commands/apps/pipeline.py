@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.specs.app_spec import get_mapping, merge, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.specs.strategy_options import TYPES
 from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import print_warnings, show
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -310,7 +310,7 @@ def _fetch_newest_run(session: Session, name: str) -> str:
 
 def _print_log(session: Session, name: str, run_id: str, *, follow: bool, to_stderr: bool = False) -> str:
     """Return why the run has failed; "" if it has not."""
-    from hivemind.cli.waits.polling import look_until
+    from hivemind.deploying.waits.polling import look_until
 
     async def work(client: Client) -> str:
         offset, attempt, waits_for, reason = 0, 0, "", ""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_request
+from hivemind.terminal.printing import show
 
 _COLUMNS = {"NAME": "name", "VALUE": "value", "BUILT IN": "built_in", "DESCRIPTION": "description"}
 

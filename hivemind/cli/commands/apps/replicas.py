@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.verbs import SEVERAL, run_for_each
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -75,7 +75,7 @@ def _resize(
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
     def wait() -> None:
-        from hivemind.cli.waits.app_progress import wait_for_replicas
+        from hivemind.deploying.waits.app_progress import wait_for_replicas
 
         for name in changed:
             wait_for_replicas(session, name, timeout_s)

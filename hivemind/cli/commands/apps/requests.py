@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import show
-from hivemind.cli.output.table import escape_controls
 from hivemind.cli.templates.logs import parse_moment
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
     from hivemind.client import Client

@@ -10,8 +10,8 @@ import click
 
 from hivemind.cli.commands.apps.deploy import deploy, deploy_app
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
 from hivemind.cli.specs.app_spec import deploy_body
+from hivemind.terminal.remarks import print_remark
 
 _ANSWERS = {
     "--annotation": "--label KEY=VALUE sets a label",

@@ -12,9 +12,9 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
+from hivemind.terminal.exit_codes import Exit
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -81,7 +81,7 @@ def _heed_signals() -> None:
 
 async def _wait_for_start(client: Client, name: str) -> str:
     """Return the id of the app's container, once it runs or has ended. Prints what it waits for."""
-    from hivemind.cli.waits.polling import look_on_events
+    from hivemind.deploying.waits.polling import look_on_events
 
     container: dict[str, Any] = {}
     said = ""
@@ -111,7 +111,7 @@ def _follow(session: Session, container: str) -> int:
         return Exit.INTERRUPTED
 
     async def ended(client: Client) -> dict[str, Any]:
-        from hivemind.cli.waits.polling import look_until
+        from hivemind.deploying.waits.polling import look_until
 
         state: dict[str, Any] = {}
 

@@ -11,9 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import format_yaml, print_warnings, show
 from hivemind.cli.specs.app_spec import deploy_body, drop_defaults, read_file_spec
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.spec_options import add_spec_options
@@ -21,6 +19,8 @@ from hivemind.cli.specs.strategy_options import add_strategy_options, make_strat
 from hivemind.cli.specs.unset import clear, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import format_yaml, print_warnings, show
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -117,7 +117,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     before = _fetch_present(session, body["name"])
     answer = print_warnings(session.output, session.ask(lambda client: client.put(path, body)))
     if not detach:
-        from hivemind.cli.waits.deployment_progress import wait_for_deployment
+        from hivemind.deploying.waits.deployment_progress import wait_for_deployment
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
         is_unchanged = _fetch_present(session, body["name"]) == before
@@ -238,12 +238,12 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
 
     answer = print_warnings(session.output, session.ask(work))
     if not detach and (started := answer.get("deployment_id")):
-        from hivemind.cli.waits.deployment_progress import wait_for_deployment
+        from hivemind.deploying.waits.deployment_progress import wait_for_deployment
 
         answer = {**answer, "message": wait_for_deployment(session, started, timeout)}
     elif not detach:
-        from hivemind.cli.waits.app_progress import wait_for_replicas
-        from hivemind.cli.waits.rollout_progress import wait_for_undo
+        from hivemind.deploying.waits.app_progress import wait_for_replicas
+        from hivemind.deploying.waits.rollout_progress import wait_for_undo
 
         wait_for_undo(session, answer["id"], timeout)
         wait_for_replicas(session, name, timeout)

@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 _COLUMNS = {
     "NAME": "name",

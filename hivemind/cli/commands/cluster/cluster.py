@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from hivemind.cli.commands.cluster.join_token import token
 from hivemind.cli.commands.cluster.keys import keys
 from hivemind.cli.commands.cluster.upgrade import upgrade
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
 
 
 @click.group()

@@ -8,9 +8,9 @@ import click
 
 from hivemind.cli.commands.cluster.install_source import find_source
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 _COLUMNS = {
     "ID": "id",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_request
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
 
 _COLUMNS = {"KEY": "fingerprint", "IN USE": "in_use", "USED BY": "used_by", "HELD BY": "held_by"}
 

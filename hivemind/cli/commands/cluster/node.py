@@ -10,13 +10,13 @@ import click
 from hivemind.cli.commands.cluster.node_add import add
 from hivemind.cli.commands.cluster.node_reboot import reboot
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

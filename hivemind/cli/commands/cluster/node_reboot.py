@@ -9,9 +9,10 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit, print_remark
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import show
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 _PATH = "/cluster/reboot"
 

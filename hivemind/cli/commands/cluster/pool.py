@@ -11,9 +11,9 @@ from hivemind.cli.commands.cluster.cloud import parse_pairs
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
 
 _COLUMNS = {
     "NAME": "name",

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
-from hivemind.cli.output.printing import show, warn
 from hivemind.client import ApiError
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -12,10 +12,10 @@ import click
 from hivemind.cli.commands.config.keyed_data import add_keyed_options, create_all, read_keyed_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.data_source import DATA_FILE, encode_field, read_file
-from hivemind.cli.output.printing import show
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.verbs import add_list, add_request, add_versions
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
 
 _COLUMNS = {"NAME": "name", "VERSION": "version", "UPDATED": "updated_at", "DESCRIPTION": "description"}
 _PATH = "/config-files"

@@ -17,8 +17,8 @@ from consensus.model.namespace import NAME_PATTERN
 from hivemind.cli.connection.session import Session
 from hivemind.cli.inputs.data_source import read_file
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.output.printing import show
 from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -13,10 +13,10 @@ from consensus.model.namespace import NAME_PATTERN
 from hivemind.cli.commands.config.keyed_data import add_keyed_options, create_all, read_env_variables, read_keyed_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.data_source import DATA_FILE, encode_field, read_secret
-from hivemind.cli.output.printing import format_yaml, show
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.verbs import add_list, add_request, add_versions
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import format_yaml, show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -8,17 +8,17 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.completed_names import make_completer
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.output.printing import show
-from hivemind.cli.output.readable import format_ports
 from hivemind.cli.templates.logs import LogSource, choose_container, log_options, print_all_logs
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request
-from hivemind.cli.waits.diagnosis import list_notes
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.waits.diagnosis import list_notes
+from hivemind.terminal.printing import show
+from hivemind.terminal.readable import format_ports
 
 _COLUMNS = {
     "ID": "id",

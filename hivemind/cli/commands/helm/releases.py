@@ -15,17 +15,23 @@ from msgspec.structs import replace
 
 from hivemind.cli.commands.helm import repositories as helm_charts
 from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
-from hivemind.cli.commands.helm.progress import follow, wait_for_apps
-from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values, make_source, send
-from hivemind.cli.commands.stacks.stack import show_changes
-from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import format_yaml, show
 from hivemind.cli.templates.logs import print_logs
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.client.address import path_part
+from hivemind.deploying.changes import show_changes
+from hivemind.deploying.charts import (
+    fetch_release,
+    find_release,
+    make_release_path,
+    make_source,
+    send,
+)
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.waits.release_progress import follow, wait_for_apps
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import format_yaml, show
 
 if TYPE_CHECKING:
     pass
@@ -134,7 +140,7 @@ def upgrade(
     **options: Any,
 ) -> None:
     """Upgrade release NAME to CHART. Without new values, it keeps those that it has."""
-    if or_install and _find_release(session, name) is None:
+    if or_install and find_release(session, name) is None:
         _install(session, name, chart, options)
         return
     body = {
@@ -142,14 +148,7 @@ def upgrade(
         "reuse_values": reuse_values and not reset_values,
         "reset_values": reset_values,
     }
-    _finish(session, send(session, "PUT", _make_path(name), body, namespace=session.namespace), options)
-
-
-def install_or_upgrade(session: Session, name: str, body: dict[str, Any]) -> dict[str, Any]:
-    """Begin to bring release `name` to the chart and the values in `body`, and return the answer."""
-    if _find_release(session, name) is None:
-        return send(session, "POST", "/helm/releases", {"name": name, "namespace": session.namespace, **body})
-    return send(session, "PUT", _make_path(name), {**body, "reset_values": True}, namespace=session.namespace)
+    _finish(session, send(session, "PUT", make_release_path(name), body, namespace=session.namespace), options)
 
 
 def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
@@ -214,7 +213,7 @@ def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
 def rollback(session: Session, name: str, revision: int | None, **options: Any) -> None:
     """Install the objects of an earlier revision again (default: the previous one)."""
     body = {"revision": revision or None, **_make_change_fields(options)}
-    answer = send(session, "POST", f"{_make_path(name)}/rollback", body, namespace=session.namespace)
+    answer = send(session, "POST", f"{make_release_path(name)}/rollback", body, namespace=session.namespace)
     _finish(session, answer, options)
 
 
@@ -232,17 +231,23 @@ def rollback(session: Session, name: str, revision: int | None, **options: Any) 
 def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **options: Any) -> None:
     """Delete releases. Their volumes stay."""
     for name in names:
-        if ignore_not_found and _find_release(session, name) is None:
+        if ignore_not_found and find_release(session, name) is None:
             click.echo(f"there is no release {name!r}", err=True)
             continue
-        hooks = _fetch_release(session, name)["hooks"]
+        hooks = fetch_release(session, name)["hooks"]
         if options["dry_run"]:
             click.echo(f"release {name!r} would be uninstalled")
             continue
         timeout, no_hooks = f"{options['timeout']:g}s", options["no_hooks"] or None
         namespace = session.namespace
         answer = send(
-            session, "DELETE", _make_path(name), namespace=namespace, no_hooks=no_hooks, timeout=timeout, detach=True
+            session,
+            "DELETE",
+            make_release_path(name),
+            namespace=namespace,
+            no_hooks=no_hooks,
+            timeout=timeout,
+            detach=True,
         )
         if not options["detach"]:
             follow(session, name)
@@ -273,10 +278,10 @@ def _note_failures(session: Session, jobs: Sequence[str]) -> None:
 @pass_session
 def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeout: float, hide_notes: bool) -> None:
     """Run the tests of a release. Exits 1 if one fails."""
-    release = _fetch_release(session, name)
+    release = fetch_release(session, name)
     names = _choose_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
     body = {"names": names, "timeout": timeout, "detach": True}
-    send(session, "POST", f"{_make_path(name)}/test", body, namespace=session.namespace)
+    send(session, "POST", f"{make_release_path(name)}/test", body, namespace=session.namespace)
     release = follow(session, name, exits=False) or release
     ran = [hook for hook in release["hooks"] if hook["name"] in names]
     show(session.output, ran, {"TEST": "name", "STATUS": "status", "STARTED": "started_at", "ENDED": "finished_at"})
@@ -358,7 +363,7 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show how an upgrade of release NAME to CHART would change its objects. Values of secrets are hidden."""
     before, after = (
         _format_manifest(map(_hide_values, release["objects"])).splitlines()
-        for release in (_fetch_release(session, name), _render_template(session, name, chart, options))
+        for release in (fetch_release(session, name), _render_template(session, name, chart, options))
     )
     click.echo("\n".join(difflib.unified_diff(before, after, "release", "chart", lineterm="")))
 
@@ -370,7 +375,7 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
 @pass_session
 def status(session: Session, name: str, revision: int | None) -> None:
     """Show a release and its notes."""
-    release = _fetch_release(session, name, revision=revision)
+    release = fetch_release(session, name, revision=revision)
     if session.output != "table":
         show(session.output, release)
         return
@@ -387,8 +392,8 @@ def status(session: Session, name: str, revision: int | None) -> None:
 @pass_session
 def history(session: Session, name: str, most: int) -> None:
     """List the revisions of a release."""
-    numbers = _fetch_release(session, name)["revisions"][-most:]
-    releases = [_fetch_release(session, name, revision=number) for number in numbers]
+    numbers = fetch_release(session, name)["revisions"][-most:]
+    releases = [fetch_release(session, name, revision=number) for number in numbers]
     show(session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY)
 
 
@@ -403,7 +408,7 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
     """Print the values, the objects, the hooks or the notes of a release."""
     if computed:
         raise click.UsageError("--all is not supported: `hivemind helm show values CHART` prints the chart's defaults")
-    release = _fetch_release(session, name, revision=revision)
+    release = fetch_release(session, name, revision=revision)
     manifest = _format_manifest(each for each in release["objects"] if not _format_events(each))
     hooks = _format_manifest(each for each in release["objects"] if _format_events(each))
     metadata = {name: value for name, value in release.items() if isinstance(value, str | int) and name != "notes"}
@@ -422,25 +427,6 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
             click.echo(f"{title}:\n{text}")
     else:
         click.echo({"manifest": manifest, "hooks": hooks, "notes": f"{release['notes']}\n"}[what], nl=False)
-
-
-def _make_path(name: str) -> str:
-    return f"/helm/releases/{path_part(name)}"
-
-
-def _fetch_release(session: Session, name: str, **query: Any) -> dict[str, Any]:
-    return send(session, "GET", _make_path(name), namespace=session.namespace, **query)
-
-
-def _find_release(session: Session, name: str) -> dict[str, Any] | None:
-    from hivemind.client import ApiError
-
-    try:
-        return _fetch_release(session, name)
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        return None
 
 
 def _render_template(session: Session, name: str, chart: str, options: dict[str, Any]) -> dict[str, Any]:
@@ -504,12 +490,12 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
 
 
 def _undo(session: Session, answer: dict[str, Any]) -> None:
-    from hivemind.cli.waits.deployment_progress import undo_deployment
+    from hivemind.deploying.waits.deployment_progress import undo_deployment
 
     for change in answer["objects"]:
         if change.get("deployment_id"):
             undo_deployment(session, change["deployment_id"])
-    path, name = _make_path(answer["name"]), answer["name"]
+    path, name = make_release_path(answer["name"]), answer["name"]
     if answer["revision"] == 1:
         send(session, "DELETE", path, namespace=session.namespace, no_hooks=True)
         click.echo(f"release {name!r} was uninstalled", err=True)

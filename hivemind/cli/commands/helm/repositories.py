@@ -14,21 +14,15 @@ import click
 from api.formats.helm.charts.model import ChartError
 from consensus import durable
 from hivemind.cli.commands.helm.flags import GoFlags, HelmCommands, add_helm_flags
-from hivemind.cli.commands.helm.sources import (
-    add_source_options,
-    add_values_options,
-    collect_values,
-    make_source,
-    pack_chart,
-    send,
-)
-from hivemind.cli.connection.listing import fetch_all_rows
+from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
 from hivemind.cli.inputs.password_input import password_stdin_option, read_password
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list
 from hivemind.client.address import path_part
+from hivemind.deploying.charts import make_source, pack_chart, send
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from api.formats.helm.charts.chart import Chart

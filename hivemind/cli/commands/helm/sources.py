@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -10,12 +9,11 @@ from typing import Any
 import click
 
 from api.formats.helm.charts.assignments import Kind, assign
-from api.formats.helm.charts.model import ChartError, overlay_values
-from api.formats.text_files import decode_file
+from api.formats.helm.charts.model import overlay_values
 from hivemind.cli.commands.helm.flags import F
-from hivemind.cli.connection.session import Session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.inputs.spec_file import URLS, download, read
+from hivemind.deploying.charts import load_values
+from hivemind.deploying.input_files import read
 
 _SETS: tuple[tuple[str, Kind, str], ...] = (
     ("json", "json", "Set a value to JSON: a='[1,2]'."),
@@ -25,11 +23,6 @@ _SETS: tuple[tuple[str, Kind, str], ...] = (
     ("literal", "literal", "Set a value to text in which no character has a meaning."),
 )
 """The end of the flag, what it means, and its help, in the order in which Helm applies them."""
-
-
-def send(session: Session, method: str, path: str, body: dict[str, Any] | None = None, **query: Any) -> dict[str, Any]:
-    """Return the answer to a request. Raises ClientError."""
-    return dict(session.ask(lambda client: client.request(method, path, body=body, params=query)).data)
 
 
 def add_source_options(command: F) -> F:
@@ -61,28 +54,6 @@ def add_values_options(command: F) -> F:
     return combine_options(options)(command)
 
 
-def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Return the body that names the chart, or has it if it is a file or a folder. Raises click.UsageError."""
-    names = ("version", "devel", "repo", "username", "password")
-    body = {"chart": chart, **{name: options[name] for name in names if options.get(name)}}
-    path = Path(chart)
-    if "repo" not in body and path.exists():
-        body["archive"] = base64.b64encode(pack_chart(path)).decode()
-    elif chart.startswith((".", "/")):
-        raise click.UsageError(f"CHART: there is no file or folder {chart}")
-    return body
-
-
-def pack_chart(path: Path) -> bytes:
-    """Return the chart in a file or a folder as .tgz. Raises click.UsageError."""
-    from api.formats.helm.charts.folder import pack_folder
-
-    try:
-        return path.read_bytes() if path.is_file() else pack_folder(path)
-    except (ChartError, OSError, ValueError) as error:
-        raise click.UsageError(f"CHART: {path}: {error}") from None
-
-
 def collect_values(options: dict[str, Any]) -> dict[str, Any]:
     """Collect the values of the files and flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
@@ -100,27 +71,6 @@ def collect_values(options: dict[str, Any]) -> dict[str, Any]:
 def _split_files(files: Sequence[str]) -> list[str]:
     """Split names of files as Helm does, which also takes ``a.yaml,b.yaml``."""
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
-
-
-def load_values(file: str) -> dict[str, Any]:
-    """Return the values in a file or at a URL, as Helm reads them."""
-    import yaml
-
-    from api.formats import go_yaml
-    from consensus.model.expansion import TooLarge
-
-    try:
-        data = download(file, "--values") if file.startswith(URLS) else read(Path(file))
-        values = go_yaml.load(decode_file(data)) or {}
-    except OSError as error:
-        raise click.UsageError(f"--values: {file}: {error.strerror}") from error
-    except TooLarge as error:
-        raise click.UsageError(f"--values: {file}: {error}") from None
-    except (yaml.YAMLError, ValueError) as error:
-        raise click.UsageError(f"--values: {file} is not YAML: {error}") from None
-    if not isinstance(values, dict):
-        raise click.UsageError(f"--values: {file}: expected a mapping")
-    return values
 
 
 def _read_content(file: str) -> str:

@@ -1,7 +1,6 @@
 """Commands for images and registries.
 
-build.py            ``hivemind image build``, and builds for stacks
-build_context.py    the files that a build needs, as a tar archive and as a fingerprint
+build.py            ``hivemind image build``
 image.py            ``hivemind image …``
 local_engine.py     the Docker engine of the user's machine, over a blocking socket
 push.py             ``hivemind image push``: brings an image of the local Docker engine to the cluster

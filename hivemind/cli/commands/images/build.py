@@ -1,10 +1,8 @@
-"""``hivemind image build``, and builds for stacks."""
+"""``hivemind image build``."""
 
 from __future__ import annotations
 
-import json
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,12 +10,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
-from hivemind.exception_groups import first_error
+from hivemind.deploying.image_build import run_build
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
-    from hivemind.cli.commands.images.build_context import Context
-    from hivemind.client import Client
+    pass
 
 
 def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Sequence[str]) -> dict[str, str | None]:
@@ -69,7 +66,7 @@ def build(
     **options: Any,
 ) -> None:
     """Build an image from the Dockerfile in PATH on a node. All nodes can then run it."""
-    from hivemind.cli.commands.images.build_context import read_context
+    from hivemind.deploying.build_context import read_context
 
     given = None if dockerfile is None else str(dockerfile.absolute())
     wanted = {"args": args, "labels": {name: value or "" for name, value in labels.items()}, **options}
@@ -79,39 +76,3 @@ def build(
         click.echo(digest)
     else:
         show(session.output, {"image": ", ".join(tags), "digest": digest})
-
-
-async def run_build(
-    context: Context, images: Sequence[str], options: Mapping[str, Any], client: Client, *, quiet: bool = False
-) -> str:
-    """Build an image, and print the log to standard error. Returns the digest.
-
-    Raises click.ClickException if the build fails, and ClientError.
-    """
-    wanted = {name: value for name, value in options.items() if value}
-    wanted["dockerfile"] = context.dockerfile
-    last: dict[str, Any] = {}
-    try:
-        async with (
-            context.open_archive() as pieces,
-            client.build_image(",".join(images), pieces, options=wanted) as answer,
-        ):
-            async for last in _read_events(answer):
-                if "log" in last and not quiet:
-                    click.echo(last["log"], err=True)
-    except BaseException as error:
-        # Ctrl-C arrives in a group, too.
-        raise first_error(error) from None
-    if "digest" not in last:
-        raise click.ClickException(f"{images[0]} was not built: {last.get('error', 'the answer ended early')}")
-    return str(last["digest"])
-
-
-async def _read_events(answer: AsyncIterator[bytes]) -> AsyncIterator[dict[str, Any]]:
-    lines: deque[bytes] = deque()
-    rest = b""
-    async for piece in answer:
-        *complete, rest = (rest + piece).split(b"\n")
-        lines.extend(complete)
-        while lines:
-            yield json.loads(lines.popleft())

@@ -10,11 +10,11 @@ import click
 from hivemind.cli.commands.images.build import build
 from hivemind.cli.commands.images.push import push
 from hivemind.cli.commands.images.scan import scan
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, run_for_each
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -132,7 +132,7 @@ def pull(session: Session, image: str, node: str | None) -> None:
     """Pull an image on the nodes, with the logins of the namespace."""
     import trio
 
-    from hivemind.cli.output.progress import Bar, show_bar
+    from hivemind.terminal.progress import Bar, show_bar
 
     body = {"image": image, "node": _choose_node(node), "namespace": session.namespace or "default"}
     body = {name: value for name, value in body.items() if value is not None}

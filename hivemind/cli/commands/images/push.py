@@ -15,11 +15,11 @@ import click
 
 from consensus.model.cluster_image import tagged
 from consensus.model.namespace import DEFAULT
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import show
 from hivemind.client import Basic
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 from runtime.registry.messages import LOOPBACK_HEADER, TOKEN_USER
 
 if TYPE_CHECKING:

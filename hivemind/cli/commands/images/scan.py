@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
-from hivemind.cli.output.printing import show
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import show
 
 SEVERITIES = ("unknown", "low", "medium", "high", "critical")
 _COLUMNS = {
@@ -37,7 +37,7 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
     Exits with 8 if the image violates a security policy; with --severity or --ignore-unfixed, if vulnerabilities are
     shown.
     """
-    from hivemind.cli.output.progress import show_bar
+    from hivemind.terminal.progress import show_bar
 
     body = {"image": image, **({} if session.namespace is None else {"namespace": session.namespace})}
     with show_bar(f"scanning {image}"):

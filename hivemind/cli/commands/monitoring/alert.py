@@ -12,12 +12,12 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import name_from
 from consensus.model.quantity import duration_s
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
-from hivemind.cli.waits.diagnosis import describe_alert
 from hivemind.client.address import path_part
+from hivemind.deploying.waits.diagnosis import describe_alert
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

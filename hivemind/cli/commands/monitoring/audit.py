@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
+from hivemind.terminal.printing import show
 
 _COLUMNS = {
     "TIME": "timestamp",

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import format_yaml, show
-from hivemind.cli.output.table import escape_controls
+from hivemind.terminal.printing import format_yaml, show
+from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
     from hivemind.client import Client

@@ -12,12 +12,12 @@ import click
 
 from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, details_options
-from hivemind.cli.output.readable import format_size
 from hivemind.cli.output.replication import format_volume
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
 from hivemind.cli.templates.rows import Row, View, list_options
 from hivemind.cli.templates.verbs import SEVERAL, run_for_each
 from hivemind.client.address import path_part
+from hivemind.terminal.readable import format_size
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -89,7 +89,7 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.cli.commands.apps.job import get_newest_run
+        from hivemind.deploying.waits.run_progress import get_newest_run
 
         return LogSource(("jobs", name, "runs", get_newest_run(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")

@@ -12,15 +12,17 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.connection.link import are_local
-from hivemind.cli.connection.listing import fetch_all_rows, fetch_labelled_apps
+from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit, print_remark
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.installed_version import read_installed_version
-from hivemind.cli.output.printing import show
-from hivemind.cli.output.terminal_text import escape_controls
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
     from hivemind.client import Client, Response
@@ -56,7 +58,7 @@ def status(session: Session) -> None:
 
 
 def _print_alerts(session: Session) -> None:
-    from hivemind.cli.waits.diagnosis import describe_alert
+    from hivemind.deploying.waits.diagnosis import describe_alert
 
     try:
         alerts = fetch_all_rows(session, "/alerts", "alerts")
@@ -96,12 +98,12 @@ def wait(
     if selector is not None:
         app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
-        from hivemind.cli.commands.apps.job import wait_for_newest
+        from hivemind.deploying.waits.run_progress import wait_for_newest
 
         for name in app:
             wait_for_newest(session, name, 300.0 if timeout is None else timeout)
     elif app:
-        from hivemind.cli.waits.app_progress import wait_for_replicas
+        from hivemind.deploying.waits.app_progress import wait_for_replicas
 
         for name in [_resolve_app(session, each) for each in app]:
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
@@ -126,8 +128,8 @@ def _resolve_app(session: Session, name: str) -> str:
 
 
 def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
-    from hivemind.cli.waits.polling import look_until
     from hivemind.client import Client
+    from hivemind.deploying.waits.polling import look_until
 
     async def ask_health(client: Client) -> Response:
         try:

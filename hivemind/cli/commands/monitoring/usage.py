@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.readable import format_size
 from hivemind.cli.templates.logs import parse_moment
 from hivemind.cli.templates.rows import Row, list_options
+from hivemind.terminal.readable import format_size
+from hivemind.terminal.remarks import print_remark
 
 _COLUMNS = {
     "NAME": "name",

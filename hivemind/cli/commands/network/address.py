@@ -6,14 +6,14 @@ import click
 
 from hivemind.cli.commands.cluster.cloud import parse_pairs
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import explain_interrupt
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import print_warnings, show
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
-from hivemind.cli.waits.polling import look_until
 from hivemind.client import Client
 from hivemind.client.address import path_part
+from hivemind.deploying.waits.polling import look_until
+from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import explain_interrupt
 
 _COLUMNS = {
     "ADDRESS": "address",

@@ -10,9 +10,9 @@ import click
 
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.inputs.data_source import DATA_FILE
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.terminal.remarks import print_remark
 
 _COLUMNS = {
     "DOMAIN": "name",

@@ -6,9 +6,9 @@ import click
 
 from consensus.model.network import Encryption
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_request
+from hivemind.terminal.printing import show
 
 _COLUMNS = {
     "NODE": "node_id",

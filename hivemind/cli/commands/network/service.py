@@ -10,11 +10,11 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.output.printing import show
 from hivemind.cli.specs.short_forms import split_port_mode
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
 
 _COLUMNS = {
     "NAME": "name",

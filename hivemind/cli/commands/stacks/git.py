@@ -11,16 +11,16 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.apps.pipeline import follow_run
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.output.printing import show
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import list_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -8,14 +8,14 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.access.tenant import add_quota_options, make_quotas
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import show
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import list_options
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 _COLUMNS = {
     "NUMBER": "number",

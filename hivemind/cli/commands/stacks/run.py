@@ -10,8 +10,8 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.compose_files import resolve_stack
 from hivemind.cli.specs.env_options import apply_env_flags
+from hivemind.deploying.compose_files import resolve_stack
 
 _LEFT_OUT = {"init_containers", "labels", "name", "sidecars"}
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,24 +10,24 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.stacks import git
-from hivemind.cli.commands.stacks.older_nodes import put_stack
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import run
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.session import Session, details_options, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.inputs.compose_files import find_default_files, resolve_stack
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.inputs.spec_file import read
-from hivemind.cli.output.printing import show, warn
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
 from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
 from hivemind.client.address import path_part
+from hivemind.deploying.changes import show_changes, wait_for
+from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.orders import Orders, make_deploy_command
+from hivemind.deploying.project import deploy_project, plan_project
+from hivemind.deploying.project_files import read_project
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
     from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
@@ -47,7 +46,6 @@ _APP_COLUMNS = {
     "RUNNING": "running_replicas",
     "REPLICAS": "replicas",
 }
-_CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
 
 
 @click.group()
@@ -128,7 +126,7 @@ def deploy(
     if git.is_from_repository(source_options):
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
-    from hivemind.cli.commands.stacks import services as stack_services
+    from hivemind.deploying import services as stack_services
 
     project, source = read_project(name, files, profiles, env_files, session)
     project = whole = stack_services.scale_services(project, scale)
@@ -138,12 +136,11 @@ def deploy(
         session,
         project,
         source,
+        Orders(make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep),
         whole=whole,
         prune=prune,
         build=build,
         force_recreate=force_recreate,
-        overwrite=overwrite,
-        keep=keep,
     )
     own = replace(session, namespace=project.name)
     if not detach:
@@ -154,52 +151,6 @@ def deploy(
 
 for command in (run, previews, git.history, git.rollback, git.detach):
     stack.add_command(command)
-
-
-def deploy_project(
-    session: Session,
-    project: Project,
-    source: dict[str, Any],
-    *,
-    whole: Project | None = None,
-    prune: bool = True,
-    build: bool | None = None,
-    force_recreate: bool = False,
-    overwrite: Sequence[Path] = (),
-    keep: Sequence[Path] = (),
-) -> dict[str, Any]:
-    """Build the images, copy the folders and deploy the services. Returns the cluster's answer, without waiting.
-
-    `whole` also has the services that were not chosen, on whose images others may build. The other arguments are the
-    flags of ``stack deploy``.
-    """
-    from hivemind.cli.commands.stacks.builds import add_images, build_all, find_outdated, list_builds
-
-    own = replace(session, namespace=project.name)
-    if build is not False and (builds := list_builds(whole or project, project.document["services"])):
-        pending = list(find_outdated(own, builds, again=bool(build)))
-        if pending:
-            # First see whether the stack can be deployed.
-            _put(session, add_images(project, pending), prune=prune, dry_run=True, quiet=True)
-            build_all(own, pending)
-    project = add_images(project)
-    mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
-    if project.folders or any(mount["type"] == "bind" for mount in mounts):
-        # First see whether the stack can be deployed, and say which services will wait for paths of the nodes.
-        _put(session, project, prune=prune, dry_run=True)
-    has_folders = project.folders or overwrite or keep
-    copied, readers = _update_folders(own, project, overwrite, keep, dry_run=False) if has_folders else ({}, set())
-    answer = _put(session, project, prune=prune, source=source)
-    _note_differences(answer)
-    outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
-    if restarted := _add_folder_changes(answer, copied, outdated):
-        own.ask(lambda client: _restart(client, restarted))
-    return answer
-
-
-async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
-    for name in names:
-        await client.post("/restart", {"name": name})
 
 
 @stack.command()
@@ -243,17 +194,9 @@ def diff(
     build: bool | None,
 ) -> None:
     """Show what a deploy would change in what runs, with the old and new values of fields."""
-    from hivemind.cli.commands.stacks.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
-
     project, _ = read_project(name, files, profiles, env_files, session)
-    builds = [] if build is False else list_builds(project)
-    pending = list(find_outdated(replace(session, namespace=project.name), builds, again=bool(build)))
-    answer = _put(session, add_images(project, pending), prune=prune, dry_run=True)
-    mark_unbuilt_images(answer)
-    _note_differences(answer)
-    if project.folders:
-        _add_folder_changes(answer, *_update_folders(replace(session, namespace=project.name), project, dry_run=True))
-    show_changes(session, answer)
+    orders = Orders(make_deploy_command(name, files, profiles, env_files, prune=prune))
+    show_changes(session, plan_project(session, project, orders, prune=prune, build=build))
 
 
 def _add_verb(verb: str, path: str, text: str) -> None:
@@ -353,167 +296,3 @@ def logs(session: Session, name: str | None, service: Sequence[str], **options: 
         print_all_logs(own, [LogSource(("apps", each)) for each in service], **options)
     else:
         print_logs(session, "stacks", name, **options)
-
-
-def read_project(
-    name: str | None,
-    files: Sequence[Path],
-    profiles: Sequence[str],
-    env_files: Sequence[Path],
-    session: Session | None = None,
-    *,
-    environment: Mapping[str, str] = os.environ,
-    read_file: Callable[[Path], bytes] = read,
-    check: Callable[[Project, Path], Project] = lambda project, folder: project,
-) -> tuple[Project, dict[str, Any]]:
-    """Return the project with the contents of its local files, and its files as they are written.
-
-    With `session`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
-    before the files that it mounts are read, and returns the project. Raises click.UsageError.
-    """
-    from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import load
-    from api.formats.compose.loader.local_files import embed_local_files
-    from api.formats.compose.loader.mount_layout import list_local_mounts
-    from api.formats.compose.loader.sources import collect_sources
-    from api.views.stack import FOLDER_LABEL
-
-    contents: dict[Path, bytes] = {}
-
-    def remembered(path: Path) -> bytes:
-        contents[path] = read_file(path)
-        return contents[path]
-
-    try:
-        chosen = list(files) or find_default_files(environment)
-        project = load(
-            chosen,
-            read=remembered,
-            environment=environment,
-            env_files=env_files or None,
-            name=name,
-            profiles=profiles,
-        )
-        folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
-        project = check(project, folder)
-        if session is not None and any(list_local_mounts(project, folder)):
-            if ".." in chosen[0].parts and _mounts_node_paths(session, project.name, folder):
-                # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.
-                folder = chosen[0].absolute().parent
-            volumes = _fetch_volumes(session, project.name)
-        project = embed_local_files(project, folder, {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes})
-        source = collect_sources(
-            project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
-        )
-    except ComposeError as error:
-        raise click.UsageError(str(error)) from None
-    for warning in project.warnings:
-        click.echo(f"warning: {warning}", err=True)
-    return project, source
-
-
-def _mounts_node_paths(session: Session, stack: str, folder: Path) -> bool:
-    """Return whether a deployed service mounts a path of its node that is below `folder`."""
-    own = replace(session, namespace=stack)
-
-    async def fetch_binds(client: AsyncRequests, names: Sequence[str]) -> list[dict[str, Any]]:
-        apps = [await client.get(f"/apps/{path_part(name)}") for name in names]
-        return [bind for app in apps for each in (app, *app.get("sidecars", ())) for bind in each.get("binds", ())]
-
-    names = [app["name"] for app in fetch_all_rows(own, "/apps", "apps")]
-    return any(Path(bind["host_path"]).is_relative_to(folder) for bind in own.ask(lambda c: fetch_binds(c, names)))
-
-
-def _fetch_volumes(session: Session, stack: str) -> list[dict[str, Any]]:
-    return fetch_all_rows(replace(session, namespace=stack), "/volumes", "volumes")
-
-
-def _update_folders(
-    session: Session, project: Project, overwrite: Sequence[Path] = (), keep: Sequence[Path] = (), *, dry_run: bool
-) -> tuple[dict[str, str], set[str]]:
-    """Bring the project's files to their volumes.
-
-    Returns the change of each such volume, and the services that need new containers for it.
-    """
-    from hivemind.cli.commands.stacks import folders
-
-    orders = folders.Orders(overwrite, keep)
-    folders.check_orders(project, orders)
-    volumes = _fetch_volumes(session, project.name)
-    homes = {volume["name"]: volume["node_id"] for volume in volumes}
-    # The cluster does not manage the files of other types.
-    others = {volume["name"] for volume in volumes if volume["type"] != "local"}
-    project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
-    edits = session.run(lambda client: folders.compare_folders(client, project, homes, orders))
-    changes = {name: "update" for name, each in edits.items() if each.changes_files}
-    if not dry_run:
-        folders.refuse_stale_mounts(project, edits)
-        filled = session.run(lambda client: folders.fill_volumes(client, project, homes))
-        changes |= {name: "update" if name in homes else "create" for name in filled}
-        session.run(lambda client: folders.copy_edits(client, edits))
-    return changes, folders.list_readers(project, edits)
-
-
-def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], restarted: Collection[str]) -> list[str]:
-    """Add changes of volumes to `answer`, and restarts of the apps in `restarted` that it leaves unchanged. Returns
-    the names of these apps."""
-    names = []
-    for change in answer["objects"]:
-        if change["kind"] == "volume" and change["name"] in volumes:
-            change["change"] = volumes[change["name"]]
-        elif (change["kind"], change["change"]) == ("app", "none") and change["name"] in restarted:
-            change["change"] = "restart"
-            names.append(change["name"])
-    return names
-
-
-def _put(
-    session: Session,
-    project: Project,
-    *,
-    prune: bool,
-    dry_run: bool = False,
-    quiet: bool = False,
-    source: dict[str, Any] | None = None,
-) -> dict[str, Any]:
-    body = {"compose": project.document, "source": source, "prune": prune, "dry_run": dry_run}
-    answer = session.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, quiet=quiet))
-    for warning in () if quiet else answer["warnings"]:
-        warn(warning)
-    return dict(answer)
-
-
-def _note_differences(answer: dict[str, Any]) -> None:
-    """Print, for a new stack, the differences from docker compose that hold for every file."""
-    if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
-        print_remark(
-            "note: unlike under docker compose, services return after a power cut even without `restart`, and a"
-            " restart makes new containers, so only files in volumes outlive it"
-        )
-
-
-def show_changes(session: Session, answer: dict[str, Any]) -> None:
-    """Print a table of the objects, and after it the changed fields that a dry run has found."""
-    if session.output != "table":
-        show(session.output, answer, _CHANGES)
-        return
-    rows = [{**item, "change": "unchanged"} if item["change"] == "none" else item for item in answer["objects"]]
-    show("table", rows, _CHANGES)
-    # Nodes of older versions do not report fields.
-    for item in (each for each in answer["objects"] if each.get("fields")):
-        click.echo(f"\n{item['kind']} {item['name']}")
-        for field in item["fields"]:
-            for sign, value in (("-", field["old"]), ("+", field["new"])):
-                for line in () if value is None else value.split("\n"):
-                    click.echo(f"  {sign} {field['field']}: {line}")
-
-
-def wait_for(session: Session, change: dict[str, Any], timeout_s: float) -> None:
-    """Wait for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
-    from hivemind.cli.waits.app_progress import wait_for_replicas
-    from hivemind.cli.waits.deployment_progress import wait_for_deployment
-
-    if change.get("deployment_id"):
-        wait_for_deployment(session, change["deployment_id"], timeout_s)
-    elif change["kind"] == "app" and change["change"] != "delete":
-        wait_for_replicas(session, change["name"], timeout_s, accepts_rollback=True, is_deploy=True)

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.volumes.requests import announce_restore, copy_data
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.output.printing import show
 from hivemind.cli.specs.app_spec import merge, pick_given
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -171,7 +171,7 @@ add_request(
 @pass_session
 def run(session: Session, name: str, wait: bool) -> None:
     """Start a backup now."""
-    from hivemind.cli.waits.polling import look_until
+    from hivemind.deploying.waits.polling import look_until
 
     async def work(client: AsyncRequests) -> Any:
         backup = await client.post(f"/backup-schedules/{path_part(name)}/run")

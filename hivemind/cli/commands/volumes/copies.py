@@ -9,13 +9,14 @@ import click
 
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import Exit, explain_interrupt, print_remark
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.printing import print_warnings, show, warn
 from hivemind.cli.output.replication import describe_failover, format_copy
 from hivemind.cli.templates.rows import Row
 from hivemind.client.address import path_part
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -107,7 +108,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
 
 async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row | None:
     """Return the volume once the order is carried out or has lapsed; None if that takes longer than `timeout_s`."""
-    from hivemind.cli.waits.polling import look_until
+    from hivemind.deploying.waits.polling import look_until
 
     result: Row | None = None
 

@@ -9,9 +9,9 @@ import click
 
 from hivemind.cli.commands.volumes.requests import add_backup_options
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -8,11 +8,11 @@ import click
 
 from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import show
 from hivemind.cli.templates.rows import Row
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError, ClientError
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -73,7 +73,7 @@ async def _show_progress(client: Client, path: str) -> None:
     """Print each step of the volume's move."""
     import trio
 
-    from hivemind.cli.waits.polling import look_until
+    from hivemind.deploying.waits.polling import look_until
 
     shown = ""
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.exits import print_remark
 from hivemind.client.address import path_part
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

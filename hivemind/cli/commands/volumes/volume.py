@@ -16,17 +16,18 @@ from hivemind.cli.commands.volumes.copies import add_policy_options, promote, up
 from hivemind.cli.commands.volumes.kept_copies import kept
 from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_options, announce_restore, copy_data
-from hivemind.cli.connection.listing import fetch_all_rows
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.output.printing import print_warnings, show, warn
-from hivemind.cli.output.readable import format_size
 from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.readable import format_size
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client import Client

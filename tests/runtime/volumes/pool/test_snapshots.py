@@ -16,7 +16,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumePolicy
-from hivemind.cli.commands.stacks.folder_archives import index_folder
+from hivemind.deploying.folder_archives import index_folder
 from runtime.engine.errors import EngineError
 from runtime.volumes import update_snapshots
 from runtime.volumes.archive import read_archive

@@ -10,8 +10,8 @@ import click
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
-    from hivemind.cli.connection.session import Session
     from hivemind.client._async.requests import AsyncRequests
+    from hivemind.deploying.connection import Connection
 
 SERVING = ("healthy", "none", "degraded")
 """The health of containers that get requests."""
@@ -122,9 +122,9 @@ def describe_alert(alert: Mapping[str, Any]) -> str:
     return message
 
 
-def explain(session: Session, app: str) -> None:
+def explain(connection: Connection, app: str) -> None:
     """Print to standard error why containers of the app do not serve. Prints nothing if all do."""
-    for text in session.ask(lambda client: explain_containers(client, app)):
+    for text in connection.ask(lambda client: explain_containers(client, app)):
         click.echo(text, err=True)
 
 

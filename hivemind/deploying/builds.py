@@ -7,6 +7,7 @@ import json
 import re
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,12 +19,11 @@ from msgspec.structs import replace
 from api.formats.compose.loader.built_images import is_remote, name_image
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.quantity import memory_bytes
-from hivemind.cli.commands.images.build import run_build
-from hivemind.cli.commands.images.build_context import Context, read_context
-from hivemind.cli.commands.stacks.clones import Clones
-from hivemind.cli.commands.stacks.services import list_needed
-from hivemind.cli.connection.listing import fetch_all_rows
-from hivemind.cli.connection.session import Session
+from hivemind.deploying.build_context import Context, read_context
+from hivemind.deploying.clones import Clones
+from hivemind.deploying.connection import Connection, fetch_all_rows
+from hivemind.deploying.image_build import run_build
+from hivemind.deploying.services import list_needed
 from runtime.builds.base_images import list_needed_images, replace_images
 
 if TYPE_CHECKING:
@@ -79,10 +79,10 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
         return hashlib.sha256(text.encode()).hexdigest()
 
 
-def list_builds(project: Project, services: Collection[str] | None = None) -> list[ServiceBuild]:
+def list_builds(project: Project, stack: ExitStack, services: Collection[str] | None = None) -> list[ServiceBuild]:
     """Return the images to build for `services`, by default for all, each once and after those that it is built from.
 
-    Clones of repositories last until the command ends. Raises click.ClickException for what cannot be honoured.
+    Clones of repositories last until `stack` ends. Raises click.ClickException for what cannot be honoured.
     """
     defined = project.document["services"]
     builders: dict[str, str] = {}
@@ -91,7 +91,7 @@ def list_builds(project: Project, services: Collection[str] | None = None) -> li
         if given := defined[name].get("build"):
             for image in (name_image(project.name, name, defined[name]), *(given.get("tags") or ())):
                 builders.setdefault(tagged(image), name)
-    clones = Clones()
+    clones = Clones(stack)
     builds: dict[str, ServiceBuild] = {}
     waiting, seen = deque(defined if services is None else services), set[str]()
     while waiting:
@@ -205,12 +205,14 @@ def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in options.items() if value}
 
 
-def find_outdated(session: Session, builds: Collection[ServiceBuild], *, again: bool = False) -> Iterator[ServiceBuild]:
+def find_outdated(
+    connection: Connection, builds: Collection[ServiceBuild], *, again: bool = False
+) -> Iterator[ServiceBuild]:
     """Yield the images that no reachable node has, or whose files, options or bases changed; with `again`, all.
 
     `builds` are in the order of `list_builds`.
     """
-    held = _fetch_held(session) if builds else {}
+    held = _fetch_held(connection) if builds else {}
     digests = {name: row["digest"] for name, row in held.items()}
     outdated: set[str] = set()
     for build in builds:
@@ -221,20 +223,20 @@ def find_outdated(session: Session, builds: Collection[ServiceBuild], *, again: 
             yield build
 
 
-def build_all(session: Session, builds: Collection[ServiceBuild]) -> None:
+def build_all(connection: Connection, builds: Collection[ServiceBuild]) -> None:
     """Build the images in their order. Raises click.ClickException if a build fails."""
-    digests = {name: row["digest"] for name, row in _fetch_held(session).items()}
+    digests = {name: row["digest"] for name, row in _fetch_held(connection).items()}
     for build in builds:
         click.echo(f"building {build.image} for {build.service}", err=True)
         labels = {**build.options.get("labels", {}), CONTEXT_LABEL: build.fingerprint(digests)}
         options = {**build.options, "labels": labels}
-        digest = session.run(partial(run_build, build.context, [build.image, *build.tags], options))
+        digest = connection.run(partial(run_build, build.context, [build.image, *build.tags], options))
         digests |= dict.fromkeys(build.names, digest)
 
 
-def _fetch_held(session: Session) -> dict[str, Any]:
+def _fetch_held(connection: Connection) -> dict[str, Any]:
     """Return the images of the namespace that a reachable node has, by their names."""
-    rows = fetch_all_rows(session, "/images/held", "images")
+    rows = fetch_all_rows(connection, "/images/held", "images")
     # Older daemons answer no status.
     return {row["name"]: row for row in rows if row.get("status", "available") == "available"}
 

@@ -16,11 +16,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.stack import FOLDER_LABEL, LABEL
-from hivemind.cli.commands.stacks.folder_archives import Write, index_folder, send_edits, upload
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.printing import warn
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
+from hivemind.deploying.folder_archives import Write, index_folder, send_edits, upload
+from hivemind.deploying.orders import Orders
+from hivemind.terminal.remarks import print_remark, warn
 from runtime.volumes import archive
 from runtime.volumes.folder_plan import FolderIndex, SyncReport, is_within
 
@@ -32,19 +32,13 @@ _CLEANUP_S = 30.0
 _NAMED_FILES = 10
 
 
-class Orders(Struct, frozen=True):
-    """The local paths of ``--overwrite`` and ``--keep``."""
-
-    overwrite: Sequence[Path] = ()
-    keep: Sequence[Path] = ()
-
-
 class Edits(Struct, frozen=True):
     """How a folder differs from its volume."""
 
     folder: Folder
     index: FolderIndex
     report: SyncReport
+    orders: Orders
 
     @property
     def changes_files(self) -> bool:
@@ -100,7 +94,7 @@ async def compare_folders(
         try:
             index = await trio.to_thread.run_sync(index_folder, folder)
             index = replace(index, overwrite=_relate(orders.overwrite, folder), keep=_relate(orders.keep, folder))
-            found[name] = Edits(folder, index, await send_edits(client, name, folder, index, None))
+            found[name] = Edits(folder, index, await send_edits(client, name, folder, index, None), orders)
         except (OSError, ApiError) as error:
             warn(f"edits of {_show(folder.path)} are not copied: it cannot be compared with volume {name}: {error}")
             continue
@@ -119,13 +113,14 @@ def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
         yield (
             f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may have"
             f" changed them: {_name_files(top, report.conflicts)}. To replace them by yours, run"
-            f" `{_make_command('--overwrite', top, report.conflicts)}`; to copy only your other edits, run"
-            f" `{_make_command('--keep', top, report.conflicts)}`"
+            f" `{_make_command(edits.orders, '--overwrite', top, report.conflicts)}`; to copy only your other edits, run"
+            f" `{_make_command(edits.orders, '--keep', top, report.conflicts)}`"
         )
     if report.left:
         yield (
             f"volume {name} still has files that are gone here: {_name_files(top, report.left)}. To delete them, run"
-            f" `{_make_command('--overwrite', top, report.left)}`; --keep in its place ends this warning"
+            f" `{_make_command(edits.orders, '--overwrite', top, report.left)}`;"
+            " --keep in its place ends this warning"
         )
 
 
@@ -134,16 +129,10 @@ def _name_files(top: Path, paths: Sequence[str]) -> str:
     return ", ".join(_show(top / path) for path in paths[:_NAMED_FILES]) + more
 
 
-def _make_command(option: str, top: Path, paths: Sequence[str]) -> str:
-    """Return the running command line as a deploy with `option` for the files, or for the folder that has them all."""
+def _make_command(orders: Orders, option: str, top: Path, paths: Sequence[str]) -> str:
+    """Return the deploy with `option` for the files, or for the folder that has them all."""
     named = paths if len(paths) <= _NAMED_FILES else [os.path.commonpath(paths)]
-    context = click.get_current_context(silent=True)
-    given = {} if context is None else context.params
-    words = ["hivemind", "stack", "deploy", *filter(None, [given.get("name")])]
-    for flag, key in (("-f", "files"), ("--profile", "profiles"), ("--env-file", "env_files"), ("--only", "only")):
-        words += [word for value in given.get(key, ()) for word in (flag, str(value))]
-    words += ["--no-prune"] if given.get("prune") is False else []
-    return shlex.join([*words, *(word for path in named for word in (option, _show(top / path)))])
+    return shlex.join([*orders.command, *(word for path in named for word in (option, _show(top / path)))])
 
 
 def _show(path: Path) -> str:

@@ -5,36 +5,36 @@ from __future__ import annotations
 import math
 
 from consensus.model.namespace import DEFAULT, qualified
-from hivemind.cli.connection.session import Session
-from hivemind.cli.waits.app_progress import wait_for_replicas
-from hivemind.cli.waits.rollout_progress import wait_for_rollout, wait_for_undo
 from hivemind.client import ApiError
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.waits.app_progress import wait_for_replicas
+from hivemind.deploying.waits.rollout_progress import wait_for_rollout, wait_for_undo
 
 _ENDED = ("completed", "failed", "rolled_back")
 
 
-def wait_for_deployment(session: Session, deployment_id: str, timeout_s: float) -> str:
+def wait_for_deployment(connection: Connection, deployment_id: str, timeout_s: float) -> str:
     """Wait as `wait_for_rollout` does. Then waits until the app's replicas have proven that they keep running."""
-    message = wait_for_rollout(session, deployment_id, timeout_s)
-    done = session.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
+    message = wait_for_rollout(connection, deployment_id, timeout_s)
+    done = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
     name = done["app_name"] if done["namespace"] == DEFAULT else qualified(done["namespace"], done["app_name"])
-    wait_for_replicas(session, name, timeout_s)
+    wait_for_replicas(connection, name, timeout_s)
     return message
 
 
-def undo_deployment(session: Session, deployment_id: str) -> None:
+def undo_deployment(connection: Connection, deployment_id: str) -> None:
     """Roll the deployment back unless it has ended, and wait until that is done: before, the app takes no change."""
     path = f"/deployments/{deployment_id}"
 
     def has_ended() -> bool:
-        return session.ask(lambda client: client.get(f"{path}/status"))["status"] in _ENDED
+        return connection.ask(lambda client: client.get(f"{path}/status"))["status"] in _ENDED
 
     if has_ended():
         return
     try:
-        session.ask(lambda client: client.post(f"{path}/rollback"))
+        connection.ask(lambda client: client.post(f"{path}/rollback"))
     except ApiError:
         if has_ended():  # Its failure has rolled it back meanwhile.
             return
         raise
-    wait_for_undo(session, deployment_id, math.inf)
+    wait_for_undo(connection, deployment_id, math.inf)

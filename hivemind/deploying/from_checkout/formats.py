@@ -1,4 +1,4 @@
-"""Finds the files of a stack in its folder, and deploys them by the code of the command for their format."""
+"""Finds the files of a stack in its folder, and deploys them as the command for their format does."""
 
 from __future__ import annotations
 
@@ -12,20 +12,23 @@ import click
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
-from hivemind.cli.commands.stacks.apply import MANIFEST_ENDINGS, read_documents
-from hivemind.cli.commands.stacks.from_checkout.paths import Checkout
-from hivemind.cli.commands.stacks.from_checkout.rollouts import READY_S, wait_until_healthy
-from hivemind.cli.commands.stacks.stack import deploy, deploy_project, read_project, show_changes
-from hivemind.cli.connection.session import Session
-from hivemind.cli.inputs.compose_files import find_files_in
-from hivemind.cli.output.printing import warn
+from hivemind.deploying.changes import show_changes
+from hivemind.deploying.compose_files import find_files_in
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.from_checkout.paths import Checkout
+from hivemind.deploying.from_checkout.rollouts import READY_S, wait_until_healthy
+from hivemind.deploying.manifests import MANIFEST_ENDINGS, read_documents
+from hivemind.deploying.orders import Orders, make_deploy_command
+from hivemind.deploying.project import deploy_project
+from hivemind.deploying.project_files import read_project
+from hivemind.terminal.remarks import warn
 from runtime.pipelines.stack_order import StackOrder
 
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 
 
-def deploy_files(session: Session, order: StackOrder) -> None:
+def deploy_files(connection: Connection, order: StackOrder) -> None:
     """Deploy the stack, and wait until it is healthy. Raises click.ClickException, ClientError and OSError."""
     checkout, config = Checkout(Path(order.checkout)), order.config
     folder = checkout.root / config.locate(".")
@@ -40,13 +43,13 @@ def deploy_files(session: Session, order: StackOrder) -> None:
             raise click.UsageError(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
     match detect_format(checkout, folder, files) if config.format == "auto" else config.format:
         case "compose":
-            answer = _deploy_project(session, order, checkout, files or _find_compose_files(checkout, folder, order))
+            answer = _deploy_project(connection, order, checkout, files or _find_compose_files(checkout, folder, order))
         case "helm":
-            answer = _deploy_chart(session, order, folder, files)
+            answer = _deploy_chart(connection, order, folder, files)
         case _:
-            answer = _deploy_manifests(session, order, checkout, files or _list_manifests(folder))
-    show_changes(session, answer)
-    wait_until_healthy(session, answer["objects"])
+            answer = _deploy_manifests(connection, order, checkout, files or _list_manifests(folder))
+    show_changes(connection, answer)
+    wait_until_healthy(connection, answer["objects"])
 
 
 def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> str:
@@ -84,51 +87,52 @@ def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> 
     return found
 
 
-def _deploy_project(session: Session, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> dict[str, Any]:
+def _deploy_project(
+    connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
+) -> dict[str, Any]:
     project, source = read_project(
         order.stack,
         [Path(os.path.normpath(file)) for file in files],
         order.config.profiles,
         (),
-        session,
+        connection,
         # Without it, `${PWD}/data` would be the directory /data of a node.
         environment={"PWD": os.getcwd(), **order.variables},
         read_file=checkout.read,
         check=checkout.check_project,
     )
-    # Warnings about folders suggest a command, for which they take the parameters of the running one.
-    with click.Context(deploy) as context:
-        context.params = {"name": order.stack, "files": order.config.files, "profiles": order.config.profiles}
-        return deploy_project(session, project, source)
+    command = make_deploy_command(order.stack, order.config.files, order.config.profiles)
+    return deploy_project(connection, project, source, Orders(command))
 
 
-def _deploy_manifests(session: Session, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> dict[str, Any]:
+def _deploy_manifests(
+    connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
+) -> dict[str, Any]:
     for file in files:
         checkout.require(str(file), file)
     objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
     body = {"objects": objects, "namespace": order.stack}
-    answer: dict[str, Any] = session.ask(lambda client: client.post("/manifests", body))
+    answer: dict[str, Any] = connection.ask(lambda client: client.post("/manifests", body))
     for warning in answer["warnings"]:
         warn(warning)
     return answer
 
 
-def _deploy_chart(session: Session, order: StackOrder, folder: Path, files: Sequence[Path]) -> dict[str, Any]:
+def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files: Sequence[Path]) -> dict[str, Any]:
     from api.formats.helm.charts.model import overlay_values
-    from hivemind.cli.commands.helm.progress import follow
-    from hivemind.cli.commands.helm.releases import install_or_upgrade
-    from hivemind.cli.commands.helm.sources import load_values, make_source
+    from hivemind.deploying.charts import install_or_upgrade, load_values, make_source
+    from hivemind.deploying.waits.release_progress import follow
 
     values: dict[str, Any] = {}
     for file in files:
         values = overlay_values(values, fill_in(load_values(str(file)), order.variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
-    answer = install_or_upgrade(session, order.stack, body)
+    answer = install_or_upgrade(connection, order.stack, body)
     for warning in answer["warnings"]:
         warn(warning)
     if not answer["status"].startswith("pending"):
         return answer
-    release = follow(session, order.stack, exits=False)
+    release = follow(connection, order.stack, exits=False)
     if release is None or release["message"]:
         raise click.ClickException("the release was deleted meanwhile" if release is None else release["message"])
     return {**answer, "objects": release["apps"]}

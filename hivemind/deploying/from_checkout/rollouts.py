@@ -8,18 +8,18 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.apps.job import wait_for_newest
-from hivemind.cli.commands.stacks.stack import wait_for
-from hivemind.cli.connection.session import Session
-from hivemind.cli.waits.deployment_progress import undo_deployment
-from hivemind.cli.waits.rollout_progress import wait_for_rollout
 from hivemind.client.address import path_part
+from hivemind.deploying.changes import wait_for
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.waits.deployment_progress import undo_deployment
+from hivemind.deploying.waits.rollout_progress import wait_for_rollout
+from hivemind.deploying.waits.run_progress import wait_for_newest
 
 READY_S = 600.0
 """How long replicas and hooks may take. Rollouts have the deadlines of their strategies, and may wait for a user."""
 
 
-def wait_until_healthy(session: Session, changes: Sequence[dict[str, Any]]) -> None:
+def wait_until_healthy(connection: Connection, changes: Sequence[dict[str, Any]]) -> None:
     """Wait for each of the objects in a deploy's answer. Raises click.ClickException, which names the failed apps."""
     failures: list[str] = []
     # Rollouts first: each has its verdict, and is undone if need be, before a new app can take all of READY_S.
@@ -29,33 +29,33 @@ def wait_until_healthy(session: Session, changes: Sequence[dict[str, Any]]) -> N
             break
         try:
             if deployment_id:
-                wait_for_rollout(session, deployment_id, math.inf)
-            wait_for(session, change, READY_S)
+                wait_for_rollout(connection, deployment_id, math.inf)
+            wait_for(connection, change, READY_S)
         except SystemExit:
             # The wait has printed the details.
-            failures.append(_take_back(session, change["name"], deployment_id))
+            failures.append(_take_back(connection, change["name"], deployment_id))
     if failures:
         raise click.ClickException("; ".join(failures))
     for name in dict.fromkeys(each["name"] for each in changes if each["kind"] == "job" and each["change"] != "delete"):
-        _wait_for_job(session, name)
+        _wait_for_job(connection, name)
 
 
-def _wait_for_job(session: Session, name: str) -> None:
+def _wait_for_job(connection: Connection, name: str) -> None:
     """Wait for a job without a schedule, such as a migration. Raises click.ClickException if it fails."""
-    job = session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))
+    job = connection.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))
     if job["schedule"] is None and job["last_run_id"] is not None:
         try:
-            wait_for_newest(session, name, READY_S)
+            wait_for_newest(connection, name, READY_S)
         except click.ClickException as error:
             raise click.ClickException(f"job {name}: {error.format_message()}") from None
 
 
-def _take_back(session: Session, app: str, deployment_id: str | None) -> str:
+def _take_back(connection: Connection, app: str, deployment_id: str | None) -> str:
     """Undo a rollout that has stopped halfway. Returns what has become of the app."""
     if not deployment_id:
         return f"{app} does not become healthy"
-    undo_deployment(session, deployment_id)
-    status = session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))
+    undo_deployment(connection, deployment_id)
+    status = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))
     if status["status"] == "completed":
         return f"{app} does not stay healthy after its update"
     outcome = "was rolled back" if status["status"] == "rolled_back" else "has failed"

@@ -1,5 +1,6 @@
 """The process in which a node deploys a stack from a checkout of its repository. Whoever can push chooses its input.
 
+start.py        the script that the daemon runs
 main.py         reads the order, and turns errors into the reason of the run
 formats.py      finds the files, and deploys them as a compose project, as manifests or as a chart
 paths.py        refuses the paths of these files that lead out of the checkout

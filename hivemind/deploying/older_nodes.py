@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from hivemind.cli.output.printing import warn
 from hivemind.client.errors import ApiError
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

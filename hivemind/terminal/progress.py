@@ -10,7 +10,7 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from hivemind.cli.output.terminal_text import escape_controls, get_unfiltered
+from hivemind.terminal.terminal_text import escape_controls, get_unfiltered
 
 
 class Bar:

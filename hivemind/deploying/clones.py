@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import tempfile
 from collections.abc import Mapping
+from contextlib import ExitStack
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 
 from consensus.model.pipeline import is_ref
 from consensus.model.urls import without_login
-from hivemind.cli.commands.images.build_context import Context, read_context
+from hivemind.deploying.build_context import Context, read_context
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
 
 _ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")
@@ -70,9 +71,10 @@ def parse_source(address: str) -> GitSource:
 
 
 class Clones:
-    """The clones of a command, which are deleted when it ends. Services with the same commit share one."""
+    """The clones of one deploy, which are deleted when `stack` ends. Services with the same commit share one."""
 
-    def __init__(self) -> None:
+    def __init__(self, stack: ExitStack) -> None:
+        self._stack = stack
         self._made: dict[GitSource, tuple[Path, str]] = {}
 
     def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[Context, str]:
@@ -88,7 +90,8 @@ class Clones:
             source = replace(source, keeps_git=True)
         whole = replace(source, directory="")
         if whole not in self._made:
-            self._made[whole] = _clone(f"{place}.context", whole)
+            scratch = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="hivemind-clone-"))
+            self._made[whole] = _clone(f"{place}.context", whole, Path(scratch).resolve() / "files")
         root, commit = self._made[whole]
         folder = _confine(root, root / source.directory.lstrip("/"), f"{place}.context")
         if not folder.is_dir():
@@ -116,16 +119,13 @@ def _confine(root: Path, path: Path, place: str) -> Path:
     return found
 
 
-def _clone(place: str, source: GitSource) -> tuple[Path, str]:
-    """Return the folder of a new clone, and the hash of its commit. Raises click.ClickException."""
+def _clone(place: str, source: GitSource, folder: Path) -> tuple[Path, str]:
+    """Clone into the new `folder`, and return that with the hash of its commit. Raises click.ClickException."""
     # Imported here, so that projects without repositories do not wait for them.
     import trio
 
     from runtime.pipelines.checkout import ExtraFailed, Extras, Repository
     from runtime.user_urls import UserUrls
-
-    scratch = click.get_current_context().with_resource(tempfile.TemporaryDirectory(prefix="hivemind-clone-"))
-    folder = Path(scratch).resolve() / "files"
 
     async def show(line: str) -> None:
         click.echo(line, err=True)

@@ -9,7 +9,6 @@ import base64
 import binascii
 import functools
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from gotpl import ExecutionBudget, SandboxPolicy, Template
@@ -17,9 +16,7 @@ from gotpl.errors import SandboxViolationError, TemplateExecutionError, Template
 from gotpl.runtime.gofmt import sprintf
 from gotpl.runtime.values import UNTYPED_NIL
 
-from hivemind.cli.inputs.data_source import read_file
-from hivemind.cli.inputs.spec_file import decode_text
-from hivemind.cli.output.json_path import ADVICE, add_kubernetes_fields
+from hivemind.terminal.json_path import ADVICE, add_kubernetes_fields
 
 
 class _Nothing(frozenset[Any]):
@@ -53,11 +50,6 @@ class _Text(str):
 
     def __gotemplate_lookup__(self, name: str) -> Any:
         return self.others[name]
-
-
-def read(file: Path) -> str:
-    """Return the template in `file`; `-` is standard input. Raises click.UsageError."""
-    return decode_text(read_file(file), file, fault="is no template").replace("\r\n", "\n")
 
 
 def render_template(template: str, data: Any) -> str:

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.stacks.stack import wait_for
-from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit
 from hivemind.client.address import path_part
+from hivemind.deploying.changes import wait_for
+from hivemind.deploying.connection import Connection
+from hivemind.terminal.exit_codes import Exit
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -19,16 +19,16 @@ if TYPE_CHECKING:
 _UNDER_WAY = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
 
 
-def follow(session: Session, name: str, *, exits: bool = True) -> dict[str, Any] | None:
+def follow(connection: Connection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
     """Return the release when no hooks run any more; None if it is gone. With `exits`, exits 1 if the change failed.
 
     The node that carries out the change limits the time.
     """
     # Slow to import, and most commands for charts do not wait.
-    from hivemind.cli.output.progress import show_bar
+    from hivemind.terminal.progress import show_bar
 
     with show_bar(f"{name}: hooks are running"):
-        release = session.run(lambda client: _follow(client, session.namespace or "default", name))
+        release = connection.run(lambda client: _follow(client, connection.namespace or "default", name))
     if release is not None and release["message"] and exits:
         click.echo(f"hivemind: release {name!r}: {release['message']}", err=True)
         sys.exit(Exit.GENERAL)
@@ -36,7 +36,7 @@ def follow(session: Session, name: str, *, exits: bool = True) -> dict[str, Any]
 
 
 async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] | None:
-    from hivemind.cli.waits.polling import look_until
+    from hivemind.deploying.waits.polling import look_until
 
     known = True
 
@@ -55,7 +55,7 @@ async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] |
     return dict((await client.request("GET", path, params={"namespace": namespace})).data)
 
 
-def wait_for_apps(session: Session, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
+def wait_for_apps(connection: Connection, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
     """Return when all apps among `changes` are ready. Exits 1 if one fails, or after `timeout_s` for one."""
     for change in changes:
-        wait_for(session, change, timeout_s)
+        wait_for(connection, change, timeout_s)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.cli.inputs.spec_file import read
+from hivemind.deploying.input_files import read
 
 _OVERRIDES = (
     "compose.override.yaml",

@@ -13,15 +13,15 @@ import trio
 from msgspec import Struct
 
 from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS, FindingKind
-from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit, explain_interrupt
-from hivemind.cli.output.printing import warn
-from hivemind.cli.output.progress import Bar, show_bar
-from hivemind.cli.waits.diagnosis import SERVING, explain, has_finding, is_failing
-from hivemind.cli.waits.polling import look_on_events
-from hivemind.cli.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 from hivemind.client import Client
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.waits.diagnosis import SERVING, explain, has_finding, is_failing
+from hivemind.deploying.waits.polling import look_on_events
+from hivemind.deploying.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.remarks import explain_interrupt, warn
 
 _PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run until it counts as started. Programs that fail mostly end at once, of which the cluster
@@ -72,7 +72,7 @@ class _CrashWatch:
 
 
 def wait_for_replicas(
-    session: Session, name: str, timeout_s: float, *, accepts_rollback: bool = False, is_deploy: bool = False
+    connection: Connection, name: str, timeout_s: float, *, accepts_rollback: bool = False, is_deploy: bool = False
 ) -> None:
     """Return when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
 
@@ -80,25 +80,25 @@ def wait_for_replicas(
     `is_deploy`: no deployment has tried this version, so its replicas must keep running for the cluster's watch.
     `accepts_rollback`: whether the app is wanted as a rollback that is under way leaves it.
     """
-    full = name if session.namespace is None else f"{session.namespace}/{name}"
+    full = name if connection.namespace is None else f"{connection.namespace}/{name}"
     with explain_interrupt(
         f"{name} goes on starting: `hivemind wait {full}` waits again, `hivemind stop {full}` ends it"
     ):
         with show_bar(f"{name}: starting") as progress:
-            result = session.run(lambda client: _wait(client, name, timeout_s, progress, is_deploy=is_deploy))
+            result = connection.run(lambda client: _wait(client, name, timeout_s, progress, is_deploy=is_deploy))
         if result.problem is not None and not result.rollout:
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
-            explain(session, result.culprit or name)
+            explain(connection, result.culprit or name)
             sys.exit(Exit.GENERAL)
-    for text in result.warnings if session.output == "table" else ():
+    for text in result.warnings if connection.output == "table" else ():
         warn(text)
     if result.rollout:
-        if accepts_rollback and is_rolling_back(session, result.rollout):
-            wait_for_undo(session, result.rollout, timeout_s)
+        if accepts_rollback and is_rolling_back(connection, result.rollout):
+            wait_for_undo(connection, result.rollout, timeout_s)
         else:
-            wait_for_rollout(session, result.rollout, timeout_s)
-        wait_for_replicas(session, name, timeout_s)
+            wait_for_rollout(connection, result.rollout, timeout_s)
+        wait_for_replicas(connection, name, timeout_s)
 
 
 async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _Result:

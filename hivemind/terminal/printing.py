@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
-from hivemind.cli.exits import print_remark
-from hivemind.cli.output.readable import format_age, format_with_unit
-from hivemind.cli.output.table import choose_columns, compute_widths, escape_controls, lay_out_row, measure_width
-from hivemind.cli.output.terminal_text import measure_columns
+from hivemind.terminal.readable import format_age, format_with_unit
+from hivemind.terminal.remarks import warn
+from hivemind.terminal.table import choose_columns, compute_widths, escape_controls, lay_out_row, measure_width
+from hivemind.terminal.terminal_text import measure_columns
 
 _ENDLESS = 2**31 - 1
 _GAP = 2
@@ -53,13 +53,13 @@ def show(
 
 def _print_chosen(output: str, data: Any, headers: bool) -> None:
     """Print what kubectl's ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…`` chooses."""
-    from hivemind.cli.output.json_path import fill_template, make_cells
+    from hivemind.terminal.json_path import fill_template, make_cells
 
     kind, _, chosen = output.partition("=")
     document = {"items": data} if isinstance(data, list) else data
     try:
         if kind == "go-template":
-            from hivemind.cli.output.go_template import render_template
+            from hivemind.terminal.go_template import render_template
 
             click.echo(render_template(chosen, document), nl=False)
         elif kind == "jsonpath":
@@ -78,15 +78,6 @@ def print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
         for text in answer.pop("warnings", ()):
             warn(text)
     return answer
-
-
-def warn(text: str) -> None:
-    """Print a warning on standard error, once in a command."""
-    context = click.get_current_context(silent=True)
-    printed = set() if context is None else context.meta.setdefault("hivemind.warnings", set())
-    if text not in printed:
-        printed.add(text)
-        print_remark(f"warning: {text}")
 
 
 def format_yaml(data: Any) -> str:

@@ -8,12 +8,13 @@ from typing import Any
 import click
 
 from consensus.model.older_messages import read_awaited_decision
-from hivemind.cli.connection.session import Session
-from hivemind.cli.exits import Exit, explain_interrupt
-from hivemind.cli.output.progress import Bar, show_bar
-from hivemind.cli.waits.diagnosis import suggest_correction
-from hivemind.cli.waits.polling import look_on_events
 from hivemind.client import Client
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.waits.diagnosis import suggest_correction
+from hivemind.deploying.waits.polling import look_on_events
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.remarks import explain_interrupt
 
 _PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
 """Statuses that end the wait without success, in words."""
@@ -21,14 +22,14 @@ _FLAGS = {"promotion": "", "winner": " --variant NAME"}
 """The decision that a deployment awaits → the flags of the promotion."""
 
 
-def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> str:
+def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: float) -> str:
     """Return the last message of the deployment when it is completed.
 
     Exits 1 if it fails, is rolled back or paused, or after `timeout_s`.
     """
     status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
     with explain_interrupt(f"{deployment_id} goes on: {status}"), show_bar(f"{deployment_id}: starting") as progress:
-        last = session.run(lambda client: follow(client, deployment_id, timeout_s, progress))
+        last = connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
         outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")
         click.echo(f"hivemind: {deployment_id} {outcome}: {last['message']}", err=True)
@@ -43,15 +44,15 @@ def wait_for_rollout(session: Session, deployment_id: str, timeout_s: float) -> 
     return str(last["message"])
 
 
-def wait_for_undo(session: Session, deployment_id: str, timeout_s: float) -> None:
+def wait_for_undo(connection: Connection, deployment_id: str, timeout_s: float) -> None:
     """Wait until the deployment is rolled back."""
     with show_bar(f"{deployment_id}: rolling back") as progress:
-        session.run(lambda client: follow(client, deployment_id, timeout_s, progress))
+        connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
 
 
-def is_rolling_back(session: Session, deployment_id: str) -> bool:
+def is_rolling_back(connection: Connection, deployment_id: str) -> bool:
     """Return whether the rollback of the deployment is under way, or has just ended."""
-    status = session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))["status"]
+    status = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))["status"]
     return status in ("rolling_back", "rolled_back")
 
 

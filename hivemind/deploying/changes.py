@@ -1,0 +1,43 @@
+"""Shows what a deploy has changed, and waits for it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.deploying.connection import Connection
+from hivemind.terminal.printing import show
+
+if TYPE_CHECKING:
+    pass
+
+
+_CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
+
+
+def show_changes(connection: Connection, answer: dict[str, Any]) -> None:
+    """Print a table of the objects, and after it the changed fields that a dry run has found."""
+    if connection.output != "table":
+        show(connection.output, answer, _CHANGES)
+        return
+    rows = [{**item, "change": "unchanged"} if item["change"] == "none" else item for item in answer["objects"]]
+    show("table", rows, _CHANGES)
+    # Nodes of older versions do not report fields.
+    for item in (each for each in answer["objects"] if each.get("fields")):
+        click.echo(f"\n{item['kind']} {item['name']}")
+        for field in item["fields"]:
+            for sign, value in (("-", field["old"]), ("+", field["new"])):
+                for line in () if value is None else value.split("\n"):
+                    click.echo(f"  {sign} {field['field']}: {line}")
+
+
+def wait_for(connection: Connection, change: dict[str, Any], timeout_s: float) -> None:
+    """Wait for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
+    from hivemind.deploying.waits.app_progress import wait_for_replicas
+    from hivemind.deploying.waits.deployment_progress import wait_for_deployment
+
+    if change.get("deployment_id"):
+        wait_for_deployment(connection, change["deployment_id"], timeout_s)
+    elif change["kind"] == "app" and change["change"] != "delete":
+        wait_for_replicas(connection, change["name"], timeout_s, accepts_rollback=True, is_deploy=True)

@@ -1,0 +1,93 @@
+"""Reads a Helm chart and its values, and installs or upgrades a release."""
+
+from __future__ import annotations
+
+import base64
+from pathlib import Path
+from typing import Any
+
+import click
+
+from api.formats.helm.charts.model import ChartError
+from api.formats.text_files import decode_file
+from hivemind.client.address import path_part
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.input_files import URLS, download, read
+
+
+def send(
+    connection: Connection, method: str, path: str, body: dict[str, Any] | None = None, **query: Any
+) -> dict[str, Any]:
+    """Return the answer to a request. Raises ClientError."""
+    return dict(connection.ask(lambda client: client.request(method, path, body=body, params=query)).data)
+
+
+def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+    """Return the body that names the chart, or has it if it is a file or a folder. Raises click.UsageError."""
+    names = ("version", "devel", "repo", "username", "password")
+    body = {"chart": chart, **{name: options[name] for name in names if options.get(name)}}
+    path = Path(chart)
+    if "repo" not in body and path.exists():
+        body["archive"] = base64.b64encode(pack_chart(path)).decode()
+    elif chart.startswith((".", "/")):
+        raise click.UsageError(f"CHART: there is no file or folder {chart}")
+    return body
+
+
+def pack_chart(path: Path) -> bytes:
+    """Return the chart in a file or a folder as .tgz. Raises click.UsageError."""
+    from api.formats.helm.charts.folder import pack_folder
+
+    try:
+        return path.read_bytes() if path.is_file() else pack_folder(path)
+    except (ChartError, OSError, ValueError) as error:
+        raise click.UsageError(f"CHART: {path}: {error}") from None
+
+
+def load_values(file: str) -> dict[str, Any]:
+    """Return the values in a file or at a URL, as Helm reads them."""
+    import yaml
+
+    from api.formats import go_yaml
+    from consensus.model.expansion import TooLarge
+
+    try:
+        data = download(file, "--values") if file.startswith(URLS) else read(Path(file))
+        values = go_yaml.load(decode_file(data)) or {}
+    except OSError as error:
+        raise click.UsageError(f"--values: {file}: {error.strerror}") from error
+    except TooLarge as error:
+        raise click.UsageError(f"--values: {file}: {error}") from None
+    except (yaml.YAMLError, ValueError) as error:
+        raise click.UsageError(f"--values: {file} is not YAML: {error}") from None
+    if not isinstance(values, dict):
+        raise click.UsageError(f"--values: {file}: expected a mapping")
+    return values
+
+
+def install_or_upgrade(connection: Connection, name: str, body: dict[str, Any]) -> dict[str, Any]:
+    """Begin to bring release `name` to the chart and the values in `body`, and return the answer."""
+    if find_release(connection, name) is None:
+        return send(connection, "POST", "/helm/releases", {"name": name, "namespace": connection.namespace, **body})
+    return send(
+        connection, "PUT", make_release_path(name), {**body, "reset_values": True}, namespace=connection.namespace
+    )
+
+
+def find_release(connection: Connection, name: str) -> dict[str, Any] | None:
+    from hivemind.client import ApiError
+
+    try:
+        return fetch_release(connection, name)
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+def fetch_release(connection: Connection, name: str, **query: Any) -> dict[str, Any]:
+    return send(connection, "GET", make_release_path(name), namespace=connection.namespace, **query)
+
+
+def make_release_path(name: str) -> str:
+    return f"/helm/releases/{path_part(name)}"

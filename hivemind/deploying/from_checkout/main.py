@@ -1,0 +1,89 @@
+"""Deploys what the `StackOrder` on standard input describes. The output becomes the log of the run."""
+
+from __future__ import annotations
+
+import os
+import resource
+import sys
+from collections.abc import Awaitable, Callable, Coroutine
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+import msgspec
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hivemind.client import ApiError, Client, ClientError, ServerUnreachable, Token
+from hivemind.client._async.requests import AsyncRequests
+from hivemind.client.answers import RETRYABLE
+from hivemind.client.plain import PlainClient, finished
+from hivemind.deploying.from_checkout import confinement
+from hivemind.deploying.from_checkout.formats import deploy_files
+from hivemind.deploying.from_checkout.paths import HOME
+from hivemind.exception_groups import first_error
+from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import warn_only_once
+from hivemind.terminal.terminal_text import escape_controls
+from runtime.pipelines.stack_order import REASON, TRY_AGAIN, StackOrder
+
+T = TypeVar("T")
+_MEMORY_BYTES = 4 * 1024**3
+
+
+class LoopbackConnection(Struct, frozen=True):
+    """The `Connection` to the API of the daemon that has started this process."""
+
+    port: int
+    token: str
+    namespace: str
+    output: str = "table"
+
+    def in_namespace(self, namespace: str) -> LoopbackConnection:
+        return replace(self, namespace=namespace)
+
+    def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
+        with PlainClient(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
+            return finished(work(client))
+
+    def run(self, work: Callable[[Client], Awaitable[T]]) -> T:
+        async def with_client() -> T:
+            async with Client(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
+                return await work(client)
+
+        return trio.run(with_client)
+
+    @property
+    def _url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+
+def main() -> None:
+    order = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=StackOrder)
+    resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
+    os.environ.clear()
+    os.environ.update(HOME=str(HOME), TMPDIR=order.scratch)
+    confinement.confine(Path(order.checkout), Path(order.scratch), ("127.0.0.1", order.port))
+    try:
+        with warn_only_once():
+            deploy_files(LoopbackConnection(order.port, order.token, order.stack), order)
+    except* (click.ClickException, ClientError, OSError) as errors:
+        error = first_error(errors)
+        # The directory has another name in each run, and means nothing to the user.
+        reason = _describe(error).replace(f"{order.checkout}/", "").replace(order.checkout, ".")
+        click.echo(REASON + escape_controls(" ".join(reason.splitlines())))
+        code = TRY_AGAIN if _is_temporary(error) else Exit.GENERAL
+    else:
+        code = 0
+    sys.exit(code)
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, OSError) and error.filename is not None:
+        return f"{error.filename}: {error.strerror}"
+    return error.format_message() if isinstance(error, click.ClickException) else str(error)
+
+
+def _is_temporary(error: BaseException) -> bool:
+    return isinstance(error, ServerUnreachable) or (isinstance(error, ApiError) and error.status in RETRYABLE)

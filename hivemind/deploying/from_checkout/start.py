@@ -1,0 +1,15 @@
+"""The script that starts the process, with the packages beside it.
+
+The isolated mode of Python finds installed packages only, and the daemon may run from another folder.
+"""
+
+import sys
+from pathlib import Path
+
+COMMAND = (sys.executable, "-I", "-u", "-X", "utf8", __file__)
+
+if __name__ == "__main__":
+    sys.path.insert(0, str(Path(__file__).parents[3]))
+    from hivemind.deploying.from_checkout.main import main
+
+    main()

@@ -1,0 +1,32 @@
+"""Reads the files that users name: paths, standard input and URLs."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+if TYPE_CHECKING:
+    pass
+
+
+URLS = ("http://", "https://")
+
+
+def read(file: Path) -> bytes:
+    """Return the contents of `file`; `-` is standard input. Raises OSError."""
+    return sys.stdin.buffer.read() if str(file) == "-" else file.read_bytes()
+
+
+def download(url: str, option: str) -> bytes:
+    """Return the content at the `url` that `option` names. Raises click.UsageError."""
+    import httpx2
+
+    try:
+        answer = httpx2.get(url, follow_redirects=True, timeout=30.0)
+        answer.raise_for_status()
+    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
+        raise click.UsageError(f"{option}: {url}: {error}") from None
+    return answer.content

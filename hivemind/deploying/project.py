@@ -1,0 +1,147 @@
+"""Deploys a compose project: builds its images, copies its folders, and sends its services."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from hivemind.client.address import path_part
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.older_nodes import put_stack
+from hivemind.deploying.orders import Orders
+from hivemind.deploying.project_files import fetch_volumes
+from hivemind.terminal.remarks import print_remark, warn
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Project
+    from hivemind.client._async.requests import AsyncRequests
+
+
+def deploy_project(
+    connection: Connection,
+    project: Project,
+    source: dict[str, Any],
+    orders: Orders,
+    *,
+    whole: Project | None = None,
+    prune: bool = True,
+    build: bool | None = None,
+    force_recreate: bool = False,
+) -> dict[str, Any]:
+    """Build the images, copy the folders and deploy the services. Returns the cluster's answer, without waiting.
+
+    `whole` also has the services that were not chosen, on whose images others may build. The other arguments are the
+    flags of ``stack deploy``.
+    """
+    from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
+
+    own = connection.in_namespace(project.name)
+    with ExitStack() as clones:
+        builds = [] if build is False else list_builds(whole or project, clones, project.document["services"])
+        pending = list(find_outdated(own, builds, again=bool(build)))
+        if pending:
+            # First see whether the stack can be deployed.
+            _put(connection, add_images(project, pending), prune=prune, dry_run=True, quiet=True)
+            build_all(own, pending)
+    project = add_images(project)
+    mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
+    if project.folders or any(mount["type"] == "bind" for mount in mounts):
+        # First see whether the stack can be deployed, and say which services will wait for paths of the nodes.
+        _put(connection, project, prune=prune, dry_run=True)
+    has_folders = project.folders or orders.overwrite or orders.keep
+    copied, readers = _update_folders(own, project, orders, dry_run=False) if has_folders else ({}, set())
+    answer = _put(connection, project, prune=prune, source=source)
+    _note_differences(answer)
+    outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
+    if restarted := _add_folder_changes(answer, copied, outdated):
+        own.ask(lambda client: _restart(client, restarted))
+    return answer
+
+
+def plan_project(
+    connection: Connection, project: Project, orders: Orders, *, prune: bool, build: bool | None
+) -> dict[str, Any]:
+    """Return the answer that `deploy_project` would give, with the changed fields. Changes nothing."""
+    from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
+
+    own = connection.in_namespace(project.name)
+    with ExitStack() as clones:
+        builds = [] if build is False else list_builds(project, clones)
+        pending = list(find_outdated(own, builds, again=bool(build)))
+    answer = _put(connection, add_images(project, pending), prune=prune, dry_run=True)
+    mark_unbuilt_images(answer)
+    _note_differences(answer)
+    if project.folders:
+        _add_folder_changes(answer, *_update_folders(own, project, orders, dry_run=True))
+    return answer
+
+
+async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
+    for name in names:
+        await client.post("/restart", {"name": name})
+
+
+def _update_folders(
+    connection: Connection, project: Project, orders: Orders, *, dry_run: bool
+) -> tuple[dict[str, str], set[str]]:
+    """Bring the project's files to their volumes.
+
+    Returns the change of each such volume, and the services that need new containers for it.
+    """
+    from hivemind.deploying import folders
+
+    folders.check_orders(project, orders)
+    volumes = fetch_volumes(connection, project.name)
+    homes = {volume["name"]: volume["node_id"] for volume in volumes}
+    # The cluster does not manage the files of other types.
+    others = {volume["name"] for volume in volumes if volume["type"] != "local"}
+    project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
+    edits = connection.run(lambda client: folders.compare_folders(client, project, homes, orders))
+    changes = {name: "update" for name, each in edits.items() if each.changes_files}
+    if not dry_run:
+        folders.refuse_stale_mounts(project, edits)
+        filled = connection.run(lambda client: folders.fill_volumes(client, project, homes))
+        changes |= {name: "update" if name in homes else "create" for name in filled}
+        connection.run(lambda client: folders.copy_edits(client, edits))
+    return changes, folders.list_readers(project, edits)
+
+
+def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], restarted: Collection[str]) -> list[str]:
+    """Add changes of volumes to `answer`, and restarts of the apps in `restarted` that it leaves unchanged. Returns
+    the names of these apps."""
+    names = []
+    for change in answer["objects"]:
+        if change["kind"] == "volume" and change["name"] in volumes:
+            change["change"] = volumes[change["name"]]
+        elif (change["kind"], change["change"]) == ("app", "none") and change["name"] in restarted:
+            change["change"] = "restart"
+            names.append(change["name"])
+    return names
+
+
+def _put(
+    connection: Connection,
+    project: Project,
+    *,
+    prune: bool,
+    dry_run: bool = False,
+    quiet: bool = False,
+    source: dict[str, Any] | None = None,
+) -> dict[str, Any]:
+    body = {"compose": project.document, "source": source, "prune": prune, "dry_run": dry_run}
+    answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, quiet=quiet))
+    for warning in () if quiet else answer["warnings"]:
+        warn(warning)
+    return dict(answer)
+
+
+def _note_differences(answer: dict[str, Any]) -> None:
+    """Print, for a new stack, the differences from docker compose that hold for every file."""
+    if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
+        print_remark(
+            "note: unlike under docker compose, services return after a power cut even without `restart`, and a"
+            " restart makes new containers, so only files in volumes outlive it"
+        )

@@ -1,0 +1,93 @@
+"""Reads a compose project with the local files that it mounts."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.client.address import path_part
+from hivemind.deploying.compose_files import find_default_files
+from hivemind.deploying.connection import Connection, fetch_all_rows
+from hivemind.deploying.input_files import read
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Project
+    from hivemind.client._async.requests import AsyncRequests
+
+
+def read_project(
+    name: str | None,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    env_files: Sequence[Path],
+    connection: Connection | None = None,
+    *,
+    environment: Mapping[str, str] = os.environ,
+    read_file: Callable[[Path], bytes] = read,
+    check: Callable[[Project, Path], Project] = lambda project, folder: project,
+) -> tuple[Project, dict[str, Any]]:
+    """Return the project with the contents of its local files, and its files as they are written.
+
+    With `connection`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
+    before the files that it mounts are read, and returns the project. Raises click.UsageError.
+    """
+    from api.formats.compose.loader.errors import ComposeError
+    from api.formats.compose.loader.loading import load
+    from api.formats.compose.loader.local_files import embed_local_files
+    from api.formats.compose.loader.mount_layout import list_local_mounts
+    from api.formats.compose.loader.sources import collect_sources
+    from api.views.stack import FOLDER_LABEL
+
+    contents: dict[Path, bytes] = {}
+
+    def remembered(path: Path) -> bytes:
+        contents[path] = read_file(path)
+        return contents[path]
+
+    try:
+        chosen = list(files) or find_default_files(environment)
+        project = load(
+            chosen,
+            read=remembered,
+            environment=environment,
+            env_files=env_files or None,
+            name=name,
+            profiles=profiles,
+        )
+        folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
+        project = check(project, folder)
+        if connection is not None and any(list_local_mounts(project, folder)):
+            if ".." in chosen[0].parts and _mounts_node_paths(connection, project.name, folder):
+                # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.
+                folder = chosen[0].absolute().parent
+            volumes = fetch_volumes(connection, project.name)
+        project = embed_local_files(project, folder, {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes})
+        source = collect_sources(
+            project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
+        )
+    except ComposeError as error:
+        raise click.UsageError(str(error)) from None
+    for warning in project.warnings:
+        click.echo(f"warning: {warning}", err=True)
+    return project, source
+
+
+def _mounts_node_paths(connection: Connection, stack: str, folder: Path) -> bool:
+    """Return whether a deployed service mounts a path of its node that is below `folder`."""
+    own = connection.in_namespace(stack)
+
+    async def fetch_binds(client: AsyncRequests, names: Sequence[str]) -> list[dict[str, Any]]:
+        apps = [await client.get(f"/apps/{path_part(name)}") for name in names]
+        return [bind for app in apps for each in (app, *app.get("sidecars", ())) for bind in each.get("binds", ())]
+
+    names = [app["name"] for app in fetch_all_rows(own, "/apps", "apps")]
+    return any(Path(bind["host_path"]).is_relative_to(folder) for bind in own.ask(lambda c: fetch_binds(c, names)))
+
+
+def fetch_volumes(connection: Connection, stack: str) -> list[dict[str, Any]]:
+    """Return the volumes of a stack. Raises ClientError."""
+    return fetch_all_rows(connection.in_namespace(stack), "/volumes", "volumes")
