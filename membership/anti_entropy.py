@@ -136,7 +136,7 @@ class AntiEntropy:
         self._effects.append(AnswerExchange(number, self._state(now_s, *self._tombstones(body))))
 
     asked = received
-    """The name in commit 4a334b3."""
+    """The name in version 0.2.0."""
 
     def answered(self, token: JoinExchange | SyncExchange, body: ExchangeBody, now_s: float) -> None:
         """Merge the state in the answer to this member's request."""

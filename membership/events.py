@@ -74,7 +74,7 @@ class EventBoard:
         self._effects.append(UserEventHeard(event))
 
     say = send
-    """The name in commit 4a334b3."""
+    """The name in version 0.2.0."""
 
     @accept_former(tell="publish")
     def hear(self, event: UserEvent, now_s: float, *, publish: bool = True) -> None:

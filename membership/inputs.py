@@ -95,7 +95,7 @@ class ExchangeFailed(Struct, frozen=True):
 
 
 SayEvent = SendEvent
-"""The name in commit 4a334b3."""
+"""The name in version 0.2.0."""
 
 Input: TypeAlias = (
     Start

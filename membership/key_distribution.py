@@ -81,7 +81,7 @@ class KeyDistribution:
         return self._uses_other_key(state) and state.key_generation >= self._keyring.generation
 
     is_apart = differs
-    """The name in commit 4a334b3."""
+    """The name in version 0.2.0."""
 
     def _uses_other_key(self, state: PushPull) -> bool:
         return state.key_fingerprint not in (b"", _fingerprint(self._keyring.used))

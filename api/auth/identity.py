@@ -24,7 +24,10 @@ class RunScope(Struct, frozen=True, kw_only=True):
     namespace: str
 
     def limit(self, need: Need) -> Reach:
-        """Return where a run may do what `need` describes, if its owner may. `api.admission.runs` has more limits."""
+        """Return where a run may do what `need` describes, if its owner may.
+
+        `api.admission.pipeline_runs` has more limits.
+        """
         if need.access <= Access.SELF or need.resource == "network-policies":
             return EVERYWHERE
         if need.resource not in NAMESPACED or need.permission in ("volumes:delete", "containers:exec"):

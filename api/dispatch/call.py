@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.admission import image_checks
 from api.admission.host_access.admission import admit
 from api.admission.host_access.programs import Author
-from api.admission.runs import admit_commit, admit_from_run, admit_variables
+from api.admission.pipeline_runs import admit_commit, admit_from_run, admit_variables
 from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity
 from api.auth.journal import Journal

@@ -12,7 +12,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission.runs import authorise_request
+from api.admission.pipeline_runs import authorise_request
 from api.auth.access import SEE_ENV, Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from msgspec import Struct
 
-from api.admission.runs import authorise_request
+from api.admission.pipeline_runs import authorise_request
 from api.auth.access import Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity

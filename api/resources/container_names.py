@@ -41,5 +41,10 @@ def _pick_first(tasks: list[Task]) -> str | None:
         return None
     return min(
         tasks,
-        key=lambda task: (task.status.state is not TaskState.RUNNING, task.ended, task.slot, -task.created_at_s),
+        key=lambda task: (
+            task.status.state is not TaskState.RUNNING,
+            task.is_ended_attempt,
+            task.slot,
+            -task.created_at_s,
+        ),
     ).id

@@ -8,7 +8,7 @@ import trio
 
 from api.deps import MemberView
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.store.state import State
 from runtime.peers.nodes import Nodes
 from runtime.volumes.mirrors.services import MIRROR_STATUS, MirrorStatus

@@ -24,7 +24,7 @@ from api.resources.container_names import resolve_container_id
 from api.resources.subject import Subject
 from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
-from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_homes
+from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
 from consensus.store.names import AmbiguousName, parse_name_filter, resolve_typed_name
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
@@ -144,7 +144,7 @@ class Names(Struct, frozen=True):
         # than the one that the client sees.
         visible = self.sees(table)
         states = [state] if self.after is None else [state, self.after]
-        known = [map_homes(one, table) for one in states]
+        known = [map_namespaces(one, table) for one in states]
         rows = (key for one in states for key in _list_candidates(one, table, visible, reference))
 
         def home(key: str) -> str | None:
@@ -197,7 +197,7 @@ class Selector(Struct, frozen=True):
         Raises:
             InvalidRequest: rows of several namespaces have this name.
         """
-        home = map_homes(self.state, *tables)
+        home = map_namespaces(self.state, *tables)
         keys = (key for table in tables for key in _list_candidates(self.state, table, self.reach, reference))
         with _refuse_ambiguity():
             return parse_name_filter(home, keys, reference, namespace=self.namespace, sees=self.reach.holds)

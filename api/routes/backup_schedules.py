@@ -19,7 +19,7 @@ from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import MEDIA_TYPES, reader_of
+from api.routes.volume_data import MEDIA_TYPES, choose_data_node
 from api.views.backup import (
     BackupScheduleDetail,
     BackupScheduleItem,
@@ -43,7 +43,7 @@ from consensus.model.backup import (
 from consensus.model.namespace import qualified, short, split
 from consensus.outcomes import BackupStarted
 from consensus.queries.dumps import map_apps
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.gateway import (
@@ -179,7 +179,7 @@ async def update(call: Call) -> Response:
     namespace = call.state.volumes[known.spec.volume].namespace
     if spec.dump is not None and split(spec.volume)[0] in (None, namespace):
         # The cluster finds the volume's key only when it applies the command, and the dump is checked before.
-        volume = find_or_make_key(map_homes(call.state, "volumes"), namespace, short(spec.volume))
+        volume = find_or_make_key(map_namespaces(call.state, "volumes"), namespace, short(spec.volume))
         spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
     return Response(Message(name=short(known.name), message="Backup schedule updated successfully"))
@@ -204,7 +204,7 @@ async def run(call: Call) -> Response:
 async def list_backups(call: Call) -> Response:
     """List the stored backups of a schedule, newest first."""
     schedule = _schedule(call)
-    node_id = reader_of(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))
+    node_id = choose_data_node(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))
     backups = await call.deps.nodes.call(node_id, STORED, schedule.name)
     return await call.paginate(backups, _stored_item)
 
@@ -216,7 +216,7 @@ async def download(call: Call) -> Stream:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")
     if name.dump:
         authorise_commands(call.state, call.identity, spec.volume, None if spec.dump is None else spec.dump.app)
-    node_id = reader_of(call, call.state.volumes[spec.volume], call.query.text("node"))
+    node_id = choose_data_node(call, call.state.volumes[spec.volume], call.query.text("node"))
     pieces = call.deps.volumes.read_stored(node_id, spec.name, name.text)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[name.compression])

@@ -21,10 +21,10 @@ from consensus.apply.pipeline_run import runs_of
 from consensus.commands import RollBackPipeline
 from consensus.log.features import GIT_STACKS
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import Commit, RunState
+from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.outcomes import RunStarted, refuse_level
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_key
 from consensus.store.state import State
 
@@ -66,7 +66,7 @@ async def follow_repository(call: Call) -> Response:
     spec["stack_config"] = msgspec.to_builtins(body.stack_config)
     if find_stack_pipeline(call.state, name) is not None:
         save = Operation("PUT", f"{path}?namespace={name}", spec)
-    elif find_key(map_homes(call.state, "pipelines"), name, name) is None:
+    elif find_key(map_namespaces(call.state, "pipelines"), name, name) is None:
         save = Operation("POST", "/cicd/pipelines", spec)
     else:
         raise Conflict(f"namespace {name!r} has a pipeline {name!r} of an app, and the stack needs that name")
@@ -109,12 +109,14 @@ def _choose_commit(state: State, pipeline: Pipeline, wanted: str) -> Commit:
     nobody has approved, such as those of pull requests.
     """
     runs = [run for run in reversed(runs_of(state, pipeline.name)) if run.commit is not None]
-    good = [run.commit for run in runs if run.status is RunState.SUCCESS and run.commit is not None]
+    good = [run.commit for run in runs if run.status is PipelineRunStatus.SUCCESS and run.commit is not None]
     if pipeline.deployed is not None:
         # Its run may have left the history.
         good.insert(0, pipeline.deployed.commit)
     if not wanted:
-        tried = next((run.commit.hash for run in runs if run.commit and run.status is not RunState.PENDING), "")
+        tried = next(
+            (run.commit.hash for run in runs if run.commit and run.status is not PipelineRunStatus.PENDING), ""
+        )
         earlier = next((commit for commit in good if commit.hash != tried), None)
         if earlier is None:
             raise Conflict(f"stack {pipeline.namespace!r} has no earlier commit that was deployed")

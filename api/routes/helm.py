@@ -47,7 +47,7 @@ from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret
 from consensus.model.urls import without_login
 from consensus.model.versions import HELM_KIND, version_id
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -276,7 +276,9 @@ async def get_release(call: Call) -> Response:
 
 def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
     runs = (
-        state.list_runs(find_or_make_key(map_homes(state, "jobs"), namespace, hook.name.lower())) if hook.runs else []
+        state.list_runs(find_or_make_key(map_namespaces(state, "jobs"), namespace, hook.name.lower()))
+        if hook.runs
+        else []
     )
     run = runs[-1] if runs else None
     finished_at_s = None if run is None else run.finished_at_s

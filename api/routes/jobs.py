@@ -24,7 +24,7 @@ from api.views.job import JobDetail, JobItem, RunDetail, RunItem, job_detail, jo
 from consensus.commands import CreateJob, DeleteJob, EndRun, ForgetRuns, SuspendJob, TriggerJob, UpdateJob
 from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, RunStarted
 
 
@@ -163,7 +163,7 @@ async def get_run(call: Call) -> Response:
 async def stop_run(call: Call) -> Response:
     """Stop a run. Its logs are kept."""
     run = _run(call)
-    await call.propose(EndRun(run.id, RunStatus.STOPPED, f"stopped by {call.identity.username}"))
+    await call.propose(EndRun(run.id, JobRunStatus.STOPPED, f"stopped by {call.identity.username}"))
     return Response(Message(id=run.id, message="Run stopped successfully"))
 
 

@@ -17,9 +17,9 @@ from api.resources.subject import Subject
 from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, read_compression
 from api.views.volume import KeptCopyItem, kept_copy_item
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
+from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
-from consensus.model.volume_copy import KeptCopy
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.store import lookups
 
 

@@ -109,11 +109,13 @@ STACK = Noun(
 async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
     context, name = call.read_context, call.path["stack_name"]
-    return Response(stack_detail(context.state, name, _apps(call), context.now_s, context.deploy_watch_s))
+    return Response(
+        stack_detail(context.state, name, _require_visible_apps(call), context.now_s, context.deploy_watch_s)
+    )
 
 
-def _apps(call: Call) -> Sequence[App]:
-    """The apps of the stack in the path. Raises NotFound, also if the user may not see it."""
+def _require_visible_apps(call: Call) -> Sequence[App]:
+    """Return the apps of the stack in the path. Raises NotFound, also if the user may not see it."""
     name = call.path["stack_name"]
     apps = apps_by_stack(call.state).get(name)
     if apps is None or not _visible(call.read_context, name):
@@ -198,7 +200,8 @@ async def read_compose_file(call: Call) -> Response:
 
 async def get_stack_file(call: Call) -> Response:
     """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
-    name, _ = call.path["stack_name"], _apps(call)
+    _require_visible_apps(call)
+    name = call.path["stack_name"]
     call.identity.authorise_in(SEE_ENV, name)
     files = await load_files(call, name)
     if files is None:
@@ -211,7 +214,7 @@ async def delete_stack(call: Call) -> Response:
 
     A stack from a repository stops following it, and loses its jobs, network policies and Helm release, too.
     """
-    name, apps = call.path["stack_name"], _apps(call)
+    name, apps = call.path["stack_name"], _require_visible_apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
     detachment = plan_detachment(call.state, name)
     jobs = [spec.name for kind, spec in list_members(call.state, name) if detachment and kind == "job"]
@@ -254,7 +257,9 @@ def plan_detachment(state: State, stack: str) -> dict[str, Operation]:
 
 async def stop_stack(call: Call) -> Response:
     """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""
-    changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in _apps(call)}
+    changes = {
+        short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in _require_visible_apps(call)
+    }
     return await _change_apps(call, changes, "Stack stopped successfully")
 
 
@@ -264,13 +269,15 @@ async def start_stack(call: Call) -> Response:
     def is_down(app: App) -> bool:
         return _may_resume(call.state, app) or bool(list_ended_replicas(call.state, app))
 
-    changes = {short(app.name): "start" if is_down(app) else "none" for app in _apps(call)}
+    changes = {short(app.name): "start" if is_down(app) else "none" for app in _require_visible_apps(call)}
     return await _change_apps(call, changes, "Stack started successfully")
 
 
 async def restart_stack(call: Call) -> Response:
     """Replace the replicas of all apps of a stack, and start the apps that were stopped."""
-    changes = {short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in _apps(call)}
+    changes = {
+        short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in _require_visible_apps(call)
+    }
     return await _change_apps(call, changes, "Stack restarted successfully")
 
 
@@ -301,7 +308,8 @@ async def _change_apps(call: Call, changes: Mapping[str, str], message: str) -> 
 
 async def get_stack_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all apps of a stack."""
-    name, _ = call.path["stack_name"], _apps(call)
+    _require_visible_apps(call)
+    name = call.path["stack_name"]
     call.identity.authorise_in(Need(Access.VIEW, "logs:read"), name)
 
     def tasks(state: State) -> list[Task]:

@@ -30,8 +30,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.queries.namespaces import map_homes
-from consensus.queries.volume_copies import describe_absent, find_live_copy, list_blocking_users, records_copies
+from consensus.queries.copy_records import describe_absent, find_live_copy, list_blocking_users, records_copies
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from runtime.volumes.folder_plan import SyncReport
@@ -107,8 +107,8 @@ def _find(call: Call) -> Volume:
     return volume
 
 
-def _home(volume: Volume) -> str:
-    """Raises Conflict."""
+def _require_node_id(volume: Volume) -> str:
+    """Return the node that has the data. Raises Conflict if there is none yet."""
     if volume.node_id is None:
         raise Conflict(f"volume {volume.name!r} has no data yet: no container has mounted it")
     return volume.node_id
@@ -117,7 +117,7 @@ def _home(volume: Volume) -> str:
 def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
     """Raises Conflict if the volume cannot get other data on `node_id` now. `other_way` ends the advice."""
     name, users = volume.name, list_blocking_users(call.state, volume, node_id)
-    if users and all(task.ended for task in users):
+    if users and all(task.is_ended_attempt for task in users):
         argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
         if records_copies(call.state):
             raise Conflict(
@@ -129,7 +129,7 @@ def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way:
             f" delete each as with `hivemind job delete {argument}`, or the whole job"
         )
     if users:
-        containers = ", ".join([task.id for task in users if not task.ended][:5])
+        containers = ", ".join([task.id for task in users if not task.is_ended_attempt][:5])
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first{other_way}")
 
 
@@ -148,7 +148,7 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
 async def usage(call: Call) -> Response:
     """Get the size of the data in a volume."""
     volume = _find(call)
-    node_id = _home(volume)
+    node_id = _require_node_id(volume)
     contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     return Response(
         UsageAnswer(
@@ -175,7 +175,7 @@ async def backup(call: Call) -> Stream:
     """Read the data of a volume as a compressed tar archive."""
     volume = _find(call)
     compression = read_compression(call)
-    pieces = call.deps.volumes.backup(_home(volume), volume.name, compression)
+    pieces = call.deps.volumes.backup(_require_node_id(volume), volume.name, compression)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
@@ -183,7 +183,7 @@ async def backup(call: Call) -> Stream:
 async def restore(call: Call) -> Response:
     """Replace the data of a volume by an archive."""
     volume = _find(call)
-    node_id = reader_of(call, volume, call.query.text("node"))
+    node_id = choose_data_node(call, volume, call.query.text("node"))
     _refuse_users(call, volume, node_id)
     fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
     return await _restored(call, volume, node_id, fill, "Volume restored successfully")
@@ -198,7 +198,7 @@ async def sync(call: Call) -> Response:
     volume, dry_run = _find(call), call.query.boolean("dry_run")
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
-    report = await call.deps.volumes.sync(_home(volume), volume.name, call.pieces, dry_run=dry_run)
+    report = await call.deps.volumes.sync(_require_node_id(volume), volume.name, call.pieces, dry_run=dry_run)
     if not (dry_run or report.conflicts):
         call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
     return Response(report)
@@ -215,7 +215,7 @@ async def restore_stored(call: Call) -> Response:
     if schedule is None:
         raise InvalidRequest(f"schedule: there is no backup schedule {body.schedule!r}")
     call.require(call.state.volumes[schedule.spec.volume].namespace)
-    node_id, backup = reader_of(call, volume, body.node), body.backup
+    node_id, backup = choose_data_node(call, volume, body.node), body.backup
     if is_dump(schedule.spec, backup):
         backup, loaded = await restore_dump(call, schedule.spec, volume, node_id, backup)
         return _done(call, volume.name, node_id, loaded, f"Dump {backup} restored")
@@ -244,8 +244,8 @@ async def reset_volume(call: Call) -> Response:
     return Response(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
 
 
-def reader_of(call: Call, volume: Volume, requested: str | None) -> str:
-    """The node that has the volume. If there is none, or it is gone, the requested node, by default this one.
+def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
+    """Return the node that has the data; if there is none or it is gone, the requested one, by default this one.
 
     Another node may also be requested while the data is missing.
 
@@ -282,9 +282,9 @@ async def take_snapshot(call: Call) -> Response:
 
 
 async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
-    node_id = _home(source)
+    node_id = _require_node_id(source)
     # The data is copied before the volume is created in the state, so its key is needed already here.
-    name = find_or_make_key(map_homes(call.state, "volumes"), source.namespace, body.name)
+    name = find_or_make_key(map_namespaces(call.state, "volumes"), source.namespace, body.name)
     if name in call.state.volumes:
         raise Conflict(f"volume {body.name!r} already exists")
     copy = Volume(
@@ -319,17 +319,19 @@ async def list_snapshots(call: Call) -> Response:
 async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
     volume, body = _find(call), await call.decode_body(RollbackBody)
-    home = map_homes(call.state, "volumes")
+    home = map_namespaces(call.state, "volumes")
     snapshot = call.state.volumes.get(find_or_make_key(home, volume.namespace, short(body.snapshot)))
     if snapshot is None or not snapshot.is_snapshot_of(volume.name):
         raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {body.snapshot!r}")
-    node_id = _home(volume)
+    node_id = _require_node_id(volume)
     _refuse_users(call, volume, node_id)
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
     if snapshot.node_id != node_id:
         if not records_copies(call.state):
             raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
-        fill = partial(call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, _home(snapshot), snapshot.name))
+        fill = partial(
+            call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, _require_node_id(snapshot), snapshot.name)
+        )
     return await _restored(call, volume, node_id, fill, f"Volume restored to snapshot {short(snapshot.name)}")
 
 
@@ -340,7 +342,7 @@ async def move(call: Call) -> Response:
     move outlasts the request. No container may mount another volume.
     """
     volume, body = _find(call), await call.decode_body(MoveBody)
-    source = _home(volume)
+    source = _require_node_id(volume)
     node = call.state.nodes.get(body.node)
     if node is None or node.status is not NodeStatus.READY:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")

@@ -10,11 +10,11 @@ from api.http.errors import Conflict, Unavailable
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_copies import authorise_companions
+from api.routes.volume_mirrors import authorise_companions
 from consensus.commands import BeginHandover, CancelHandover
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
-from consensus.queries.volume_copies import list_active_users, records_copies
+from consensus.queries.copy_records import list_active_users, records_copies
 from consensus.queries.volume_groups import can_have_pool, find_companions, find_group, is_in_pool, list_with_data
 from consensus.store.state import State
 

@@ -16,8 +16,8 @@ from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
-from api.specs.copy_warnings import warn_of_policy
+from api.routes.volume_mirrors import Copies, FailoverMode, VolumeChanged, read_policy
+from api.specs.mirror_warnings import warn_of_policy
 from api.views.replication import make_replication
 from api.views.volume import VolumeItem, volume_item
 from consensus.commands import CreateVolume, DeleteVolume
@@ -25,8 +25,8 @@ from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.queries.namespaces import map_homes
-from consensus.queries.volume_copies import describe_absent
+from consensus.queries.copy_records import describe_absent
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import make_default_policy
 from consensus.store.names import find_or_make_key
 
@@ -102,7 +102,7 @@ async def create(call: Call) -> Response:
     if volume.is_remote and not call.author.may_change_nodes and call.state.feature_level >= GUARDED_SERVERS:
         volume = replace(volume, access=ServerAccess(guarded=True))
     await call.propose(CreateVolume(volume=_seal_passwords(call, volume), policy=policy))
-    created = call.state.volumes.get(find_or_make_key(map_homes(call.state, "volumes"), body.namespace, body.name))
+    created = call.state.volumes.get(find_or_make_key(map_namespaces(call.state, "volumes"), body.namespace, body.name))
     warnings = [] if created is None else warn_of_policy(call.state, created, sees_nodes=call.read_context.sees_nodes)
     return Response(VolumeChanged(name=body.name, message="Volume created successfully", warnings=warnings), status=201)
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 
 import trio
 
-from api.admission.runs import authorise_request
+from api.admission.pipeline_runs import authorise_request
 from api.auth.access import Access, Need
 from api.auth.authenticator import basic
 from api.auth.identity import Identity

@@ -2,7 +2,7 @@
 
 anonymous_data.py   warnings about data in anonymous volumes, which does not survive the loss of its node
 app_updates.py      updates of an app to a new spec, which its update strategy rolls out
-copy_warnings.py    warnings about what a volume's copies cannot do, and about what a new policy sets off
+mirror_warnings.py  warnings about what a volume's copies cannot do, and about what a new policy sets off
 data_access.py      who may use secrets and config files in containers and routes
 data_body.py        the values of secrets and the contents of config files in request bodies
 engine_warnings.py  warnings about what container engines make of a spec otherwise than its author may expect

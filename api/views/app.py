@@ -51,7 +51,7 @@ from consensus.model.workload import Toleration
 from consensus.queries.endings import find_failed_dependency
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stranded import list_stranded_volumes
 from consensus.store.anonymous_volumes import describe_loss
 from consensus.store.names import make_reference
@@ -367,7 +367,7 @@ def app_item(state: State, app: App) -> AppItem:
 def _name_failed_dependency(state: State, app: App) -> str | None:
     may_wait = app.spec.depends_on and app.spec.replicas
     failed = find_failed_dependency(state, app.name, app.revision) if may_wait else None
-    return None if failed is None else make_reference(map_homes(state, "apps"), app.spec.namespace, failed.app)
+    return None if failed is None else make_reference(map_namespaces(state, "apps"), app.spec.namespace, failed.app)
 
 
 def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> AppDetail:

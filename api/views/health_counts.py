@@ -72,7 +72,7 @@ class HealthCounts:
     def _list_waiting_successors(self, state: State) -> Iterable[Task]:
         on_draining = (task for node_id in self._draining_nodes for task in state.list_node_tasks(node_id))
         for app in {task.app for task in on_draining}:
-            wanted = [task for task in state.list_app_tasks(app) if task.wanted and not task.ended]
+            wanted = [task for task in state.list_app_tasks(app) if task.wanted and not task.is_ended_attempt]
             shown = {task.id for task in omit_waiting_successors(state, wanted)}
             yield from (task for task in wanted if task.id not in shown)
 
@@ -142,7 +142,7 @@ def _count_task(state: State, task: Task | None) -> _Counted | None:
     if task is None or not task.wanted:
         return None
     namespace, is_failing = state.specs[task.app, task.revision].namespace, _is_unhealthy(task)
-    if task.ended:
+    if task.is_ended_attempt:
         return _Counted(namespace, (), task.app, failing=is_failing)
     if is_failing or out_of_sight(state, task):
         return _Counted(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)

@@ -139,7 +139,7 @@ def job_detail(state: State, job: Job) -> JobDetail:
 
 def run_item(state: State, run: Run) -> RunItem:
     waits = not run.status.finished and run.retry_at_s > 0
-    active = sum(not task.ended for task in state.list_run_tasks(run))
+    active = sum(not task.is_ended_attempt for task in state.list_run_tasks(run))
     return RunItem(
         id=run.id,
         job=short(run.owner),

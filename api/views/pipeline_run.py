@@ -8,7 +8,7 @@ from consensus.apply.pipeline_run import obstacle, runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
-from consensus.model.pipeline_run import CaseCounts, Commit, Deployed, PipelineRun, RunState
+from consensus.model.pipeline_run import CaseCounts, Commit, Deployed, PipelineRun, PipelineRunStatus
 from consensus.queries.pipeline_turns import Turns
 from consensus.store.state import State
 
@@ -63,9 +63,13 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
 
 def message_of(state: State, run: PipelineRun) -> str:
     node = state.nodes.get(run.node_id)
-    if run.status is RunState.RUNNING and not run.is_handed_over and (node is None or node.status is NodeStatus.LOST):
+    if (
+        run.status is PipelineRunStatus.RUNNING
+        and not run.is_handed_over
+        and (node is None or node.status is NodeStatus.LOST)
+    ):
         return f"node {run.node_id} is lost; {obstacle(state, run.namespace) or 'another one will begin again'}"
-    if run.status is not RunState.PENDING:
+    if run.status is not PipelineRunStatus.PENDING:
         return run.message
     if any(each.number < run.number and not each.status.ended for each in runs_of(state, run.pipeline)):
         return "waits for an earlier run"

@@ -6,14 +6,18 @@ from msgspec import Struct
 
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
-from consensus.model.pipeline_run import RunState
+from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import Preview
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.previews import find_expiry_s
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_BY_RUN = {RunState.SUCCESS: "deployed", RunState.FAILED: "failed", RunState.CANCELED: "canceled"}
+_BY_RUN = {
+    PipelineRunStatus.SUCCESS: "deployed",
+    PipelineRunStatus.FAILED: "failed",
+    PipelineRunStatus.CANCELED: "canceled",
+}
 
 
 class PreviewItem(Struct, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Handover, Promotion, Setback, VolumeGroup, VolumePolicy
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import (
     explain_kept_apps,
     find_group,

@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.queries.first_start import find_proven_at_s
 from consensus.queries.git_stacks import find_stack_pipeline, list_git_stacks
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -86,7 +86,7 @@ def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
 
 def find_files_secret(state: State, stack: str) -> Secret | None:
     """Return the secret with the files of the stack's last deploy; None if that came without them."""
-    row = state.secrets.get(find_or_make_key(map_homes(state, "secrets"), stack, LABEL))
+    row = state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), stack, LABEL))
     return None if row is None or row.labels.get(LABEL) != stack else row
 
 

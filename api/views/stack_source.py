@@ -8,7 +8,7 @@ from api.views.pipeline_run import message_of
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.pipeline import PipelineSpec
-from consensus.model.pipeline_run import PipelineRun, RunState
+from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.quantity import Duration
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -89,7 +89,7 @@ def describe_source(state: State, stack: str) -> StackSource | None:
         return None
     runs, deployed = runs_of(state, pipeline.name), pipeline.deployed
     drift = None
-    if deployed is not None and not any(run.status is RunState.RUNNING for run in runs):
+    if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
         drift = find_drift(deployed.objects, take_fingerprints(state, stack))
     owner = None if pipeline.owner is None else state.users.get(pipeline.owner.user_id)
     return StackSource(

@@ -12,13 +12,13 @@ from api.views.on_demand import OnDemand
 from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
+from consensus.model.copy_record import REASONS, KeptCopy
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import REASONS, KeptCopy
+from consensus.queries.copy_records import describe_absent, describe_missing, find_live_copy, is_away
 from consensus.queries.stranded import describe_takeover
-from consensus.queries.volume_copies import describe_absent, describe_missing, find_live_copy, is_away
 from consensus.queries.volume_groups import find_owners, find_policy, is_in_pool
 from consensus.store.state import State
 
@@ -73,7 +73,7 @@ def users_by_volume(state: State) -> Mapping[str, list[str]]:
         # Once, because an app may have thousands of volumes.
         users = defaultdict(list)
         for task in state.list_app_tasks(owner):
-            for name in () if task.ended else {mount.name for mount in state.resolve_spec(task).all_volumes}:
+            for name in () if task.is_ended_attempt else {mount.name for mount in state.resolve_spec(task).all_volumes}:
                 users[name].append(task.id)
         return users
 

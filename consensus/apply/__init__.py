@@ -45,7 +45,7 @@ update_snapshot.py the snapshots of volumes before updates
 second_factor.py   the second factors of users
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
-volume_data.py     other data for volumes; volume_copy.py: the records of their copies
+volume_data.py     other data for volumes; copy_record.py: the records of their copies
 volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
 wording.py         the words of refusals while nodes of the latest release may be in the cluster
 """
@@ -71,6 +71,7 @@ from consensus.apply import (
     cluster,
     cluster_image,
     config_file,
+    copy_record,
     deployment,
     encryption,
     global_app,
@@ -101,7 +102,6 @@ from consensus.apply import (
     update_snapshot,
     user,
     volume,
-    volume_copy,
     volume_data,
     volume_group,
     volume_writer,
@@ -176,10 +176,10 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ResetVolume: volume_data.reset,
     commands.RestoreKeptCopy: volume_data.restore_kept,
     commands.ClaimCopy: volume_data.claim,
-    commands.DeleteKeptCopy: volume_copy.delete_kept,
+    commands.DeleteKeptCopy: copy_record.delete_kept,
     commands.RecordUpdateSnapshot: update_snapshot.record,
-    commands.RenewCopy: volume_copy.renew,
-    commands.ReportCopies: volume_copy.report,
+    commands.RenewCopy: copy_record.renew,
+    commands.ReportCopies: copy_record.report,
     commands.DeleteVolume: volume.delete,
     commands.SetVolumePolicy: volume_group.set_policy,
     commands.BeginHandover: volume_writer.begin_handover,

@@ -27,8 +27,8 @@ from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.namespaces import map_homes
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import find_group
 from consensus.queries.writers import is_of_app
 from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
@@ -135,7 +135,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
     spec = draft.state.specs[task.app, task.revision]
     namespace, app = spec.namespace, short(task.app)
     prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_LONGEST_PREFIX].strip("-")
-    name = make_key(map_homes(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
+    name = make_key(map_namespaces(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
     labels = {APP_LABEL: app, PATH_LABEL: path}
     if STACK_LABEL in spec.labels:
         # So that `stack rm --volumes` deletes it.

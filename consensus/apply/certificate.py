@@ -21,7 +21,7 @@ from consensus.model.namespace import in_url, short
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.certificates import list_dependents
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 
 
@@ -97,7 +97,7 @@ def end_pauses(draft: Draft) -> None:
 
 
 def request(draft: Draft, command: RequestCertificate) -> AnyOutcome:
-    key = find_or_make_key(map_homes(draft.state, "certificates"), command.namespace, command.domain)
+    key = find_or_make_key(map_namespaces(draft.state, "certificates"), command.namespace, command.domain)
     if key in draft.state.certificates:
         return conflict(f"certificate {key!r} already exists")
     draft.put(

@@ -22,7 +22,7 @@ from consensus.model.event import EventType
 from consensus.model.join_token import JoinToken
 from consensus.model.namespace import DEFAULT, split
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 
 
@@ -68,7 +68,7 @@ def _without_secret(draft: Draft, provider: CloudProvider) -> Refusal | None:
     if not provider.secret:
         return None
     namespace, name = split(provider.secret)
-    if find_or_make_key(map_homes(draft.state, "secrets"), namespace or DEFAULT, name) in draft.state.secrets:
+    if find_or_make_key(map_namespaces(draft.state, "secrets"), namespace or DEFAULT, name) in draft.state.secrets:
         return None
     return invalid(f"secret: there is no secret {provider.secret!r}")
 

@@ -63,7 +63,7 @@ def _remove_member(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Ma
 def _choose_index(task: Task) -> str:
     if task.node_id is None:
         return "unplaced_task_ids"
-    return "ended_task_ids_by_node" if task.ended else "task_ids_by_node"
+    return "ended_task_ids_by_node" if task.is_ended_attempt else "task_ids_by_node"
 
 
 def _require_unindexed(kind: type[Struct]) -> Table:
@@ -186,7 +186,7 @@ class Draft:
         changes: dict[str, Any] = {}
         if old is None:
             changes["task_ids_by_app"] = _add_member(state.task_ids_by_app, task.app, task.id)
-        if old is None or old.node_id != task.node_id or old.ended is not task.ended:
+        if old is None or old.node_id != task.node_id or old.is_ended_attempt is not task.is_ended_attempt:
             if old is not None:
                 changes |= self._unindex_place(old)
             index = _choose_index(task)

@@ -13,7 +13,7 @@ from consensus.model.hook import Hook
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import split
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 
 _OWN = (
     "health_check",
@@ -78,4 +78,4 @@ def stop_hooks(draft: Draft, deployment: Deployment, reason: str) -> None:
     """Stop the running hooks of a deployment."""
     for run in draft.state.list_runs(deployment.id):
         if not run.status.finished:
-            runs.finish(draft, run, RunStatus.STOPPED, reason)
+            runs.finish(draft, run, JobRunStatus.STOPPED, reason)

@@ -27,7 +27,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.event import EventType
 from consensus.model.job import Job
 from consensus.model.namespace import in_url
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
 from consensus.queries.confinement import confines
 from consensus.store.tenancy import compute_run_use, count_active_runs, describe_overdraft
@@ -144,7 +144,7 @@ def _make_way(draft: Draft, job: Job) -> str:
         return f"run {active[0].id} goes on, and concurrency_policy is forbid"
     if job.spec.concurrency_policy == "replace":
         for run in active:
-            runs.finish(draft, run, RunStatus.STOPPED, "a later run takes its place")
+            runs.finish(draft, run, JobRunStatus.STOPPED, "a later run takes its place")
     return ""
 
 
@@ -193,7 +193,7 @@ def delete(draft: Draft, command: DeleteJob) -> AnyOutcome:
         return not_found("job", command.name)
     for run in draft.state.list_runs(job.name):
         if not run.status.finished:
-            runs.finish(draft, run, RunStatus.STOPPED, "the job was deleted")
+            runs.finish(draft, run, JobRunStatus.STOPPED, "the job was deleted")
         _forget(draft, run)
     draft.delete_job(job)
     return Done()

@@ -25,7 +25,7 @@ from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
 from consensus.queries import data_uses
-from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_homes
+from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
 from consensus.store.names import find_or_make_key, make_reference, resolve_reference
 from consensus.store.state import State
 from consensus.store.tables import TABLE_OF, find_command_table
@@ -65,7 +65,7 @@ def _new(state: State, name: str, namespace: str, *tables: str) -> dict[str, str
         namespace, bare = placed(name, namespace)
     except ValueError as error:
         raise _Misplaced(str(error)) from None
-    return {"name": find_or_make_key(map_homes(state, *tables), namespace, bare), "namespace": namespace}
+    return {"name": find_or_make_key(map_namespaces(state, *tables), namespace, bare), "namespace": namespace}
 
 
 def _own(state: State, namespace: str, field: str, reference: str, table: str) -> str:
@@ -73,11 +73,11 @@ def _own(state: State, namespace: str, field: str, reference: str, table: str) -
     given, name = split(reference)
     if given not in (None, namespace):
         raise _Misplaced(f"{field}: expected a name in namespace {namespace!r}, got {reference!r}")
-    return find_or_make_key(map_homes(state, table), namespace, name)
+    return find_or_make_key(map_namespaces(state, table), namespace, name)
 
 
 def _referred(draft: Draft, namespace: str, table: str) -> Change:
-    home = map_homes(draft.state, table)
+    home = map_namespaces(draft.state, table)
     return lambda reference: resolve_reference(home, namespace, reference, sees=draft.may_reveal)
 
 
@@ -162,7 +162,7 @@ def _volume(draft: Draft, command: commands.CreateVolume) -> commands.AnyCommand
 def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.AnyCommand:
     """A schedule is in its volume's namespace. `apply` refuses one whose volume does not exist."""
     spec, state = command.spec, draft.state
-    namespace = map_homes(state, "volumes")(spec.volume)
+    namespace = map_namespaces(state, "volumes")(spec.volume)
     if namespace is None:
         return command
     return replace(command, spec=replace(spec, name=_own(state, namespace, "name", spec.name, "backup_schedules")))
@@ -171,7 +171,7 @@ def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.
 def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> commands.AnyCommand:
     """The new volume must be in the schedule's namespace."""
     spec, state = command.spec, draft.state
-    namespace = map_homes(state, "backup_schedules")(spec.name)
+    namespace = map_namespaces(state, "backup_schedules")(spec.name)
     if namespace is None:
         return command
     return replace(command, spec=replace(spec, volume=_own(state, namespace, "volume", spec.volume, "volumes")))
@@ -183,7 +183,7 @@ def _service(draft: Draft, command: commands.CreateService) -> commands.AnyComma
 
 
 def _update_service(draft: Draft, command: commands.UpdateService) -> commands.AnyCommand:
-    namespace = map_homes(draft.state, "services")(command.name) or DEFAULT
+    namespace = map_namespaces(draft.state, "services")(command.name) or DEFAULT
     return replace(command, weights=_weights(draft, namespace, command.weights))
 
 
@@ -233,7 +233,7 @@ def as_written(state: State, spec: W, *, pins: bool = False) -> W:
     namespace = spec.namespace
 
     def written(table: str) -> Change:
-        return lambda key: make_reference(map_homes(state, table), namespace, key)
+        return lambda key: make_reference(map_namespaces(state, table), namespace, key)
 
     shown = _renamed(
         spec, volume=short, app=written("apps"), service=written("services"), data=lambda table, name, path: short(name)

@@ -21,12 +21,12 @@ from consensus.commands import (
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, RunState
+from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
 from consensus.queries import previews
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -67,8 +67,8 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     if row.owner != known.owner:
         # Their commits may be from a branch or a repository of the earlier owner's choice.
         for run in runs_of(draft.state, row.name):
-            if run.status is RunState.PENDING and run.commit is not None:
-                end_as(draft, run, RunState.CANCELED, "the stack got another owner before this run began")
+            if run.status is PipelineRunStatus.PENDING and run.commit is not None:
+                end_as(draft, run, PipelineRunStatus.CANCELED, "the stack got another owner before this run began")
     _update_previews(draft, row)
     return Done()
 
@@ -95,7 +95,7 @@ def _refuse_preview(link: PreviewLink) -> Refusal:
 
 def _unknown_secret(draft: Draft, row: Pipeline) -> Refusal | None:
     for field, secret in row.spec.secrets.items():
-        if find_key(map_homes(draft.state, "secrets"), row.namespace, secret) is None:
+        if find_key(map_namespaces(draft.state, "secrets"), row.namespace, secret) is None:
             return invalid(f"{field}: there is no secret {secret!r} in namespace {row.namespace!r}")
     return None
 
@@ -155,8 +155,8 @@ def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
         return Done()
     commit = _choose_commit(draft.state, pipeline, command)
     for run in runs_of(draft.state, pipeline.name):
-        if run.status is RunState.PENDING and _replaces(command.commit, run):
-            end_as(draft, run, RunState.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
+        if run.status is PipelineRunStatus.PENDING and _replaces(command.commit, run):
+            end_as(draft, run, PipelineRunStatus.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
     outcome = begin(draft, pipeline, "push", commit)
     if isinstance(outcome, RunStarted):
         pipeline = draft.state.pipelines[pipeline.name]
@@ -216,7 +216,7 @@ def schedule(draft: Draft, command: SchedulePipeline) -> AnyOutcome:
         return Done()
     pipeline = replace(pipeline, scheduled_until_s=command.scheduled_at_s)
     draft.put(pipeline)
-    if any(run.status is RunState.PENDING for run in runs_of(draft.state, pipeline.name)):
+    if any(run.status is PipelineRunStatus.PENDING for run in runs_of(draft.state, pipeline.name)):
         return Done()
     outcome = begin(draft, pipeline, "schedule")
     return Done() if isinstance(outcome, Refusal) else outcome

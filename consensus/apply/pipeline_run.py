@@ -36,13 +36,13 @@ from consensus.model.pipeline_run import (
     Deployed,
     PipelineNotice,
     PipelineRun,
+    PipelineRunStatus,
     ReachedStep,
-    RunState,
 )
 from consensus.model.pipeline_stack import DeployedCommit
 from consensus.model.secret import SecretAccess
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_drift import take_fingerprints
 from consensus.store import lookups
 from consensus.store.names import find_key, find_or_make_key
@@ -52,9 +52,9 @@ MOST_WAITING = 20
 BY_USERS = ("manual", "rerun", "rollback")
 """Reasons of runs."""
 _ENDS = {
-    RunState.SUCCESS: EventType.PIPELINE_RUN_SUCCEEDED,
-    RunState.FAILED: EventType.PIPELINE_RUN_FAILED,
-    RunState.CANCELED: EventType.PIPELINE_RUN_CANCELED,
+    PipelineRunStatus.SUCCESS: EventType.PIPELINE_RUN_SUCCEEDED,
+    PipelineRunStatus.FAILED: EventType.PIPELINE_RUN_FAILED,
+    PipelineRunStatus.CANCELED: EventType.PIPELINE_RUN_CANCELED,
 }
 
 
@@ -147,7 +147,7 @@ def _stage(run: PipelineRun) -> int:
     """0 before the run's commit is known, 1 until its end, then 2. A run that ends without a node has not begun."""
     if run.status.ended:
         return 2 if run.node_id else 0
-    return int(run.status is RunState.RUNNING and run.commit is not None and bool(run.commit.hash))
+    return int(run.status is PipelineRunStatus.RUNNING and run.commit is not None and bool(run.commit.hash))
 
 
 def end_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
@@ -158,14 +158,14 @@ def end_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
     return Done()
 
 
-def end_as(draft: Draft, run: PipelineRun, status: RunState, message: str) -> Done:
+def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: str) -> Done:
     ended = replace(run, status=status, message=message, ended_at_s=draft.time_s)
     _put(draft, ended)
     _emit(draft, _ENDS[status], ended)
     # A broken pull request is a matter for its author, who sees the status of the commit.
-    if status is RunState.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
+    if status is PipelineRunStatus.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
         _raise_alert(draft, ended)
-    elif status is RunState.SUCCESS:
+    elif status is PipelineRunStatus.SUCCESS:
         resolve_alert(draft, run.pipeline)
         _record_stack(draft, ended)
     return Done()
@@ -207,7 +207,7 @@ def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
     if run is None or run.status.ended or run.is_handed_over:
         return conflict(f"run {command.run_id!r} needs no node")
-    home, pipeline = map_homes(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
+    home, pipeline = map_namespaces(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
     for secret in sorted({*pipeline.spec.secrets.values()}):
         if key := find_key(home, pipeline.secret_namespace, secret):
             draft.put(SecretAccess(secret=key, at_s=draft.time_s))
@@ -215,7 +215,7 @@ def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
         draft,
         replace(
             run,
-            status=RunState.RUNNING,
+            status=PipelineRunStatus.RUNNING,
             node_id=command.node_id,
             attempt=run.attempt + 1,
             steps=[ReachedStep(CLONE, draft.time_s)],
@@ -262,7 +262,7 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
         return Done()
     pipeline = draft.state.pipelines[run.pipeline]
     config = pipeline.spec.deployment_config or PipelineDeployment()
-    key = find_or_make_key(map_homes(draft.state, "apps"), pipeline.namespace, pipeline.app)
+    key = find_or_make_key(map_namespaces(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
         outcome = _beyond_author(pipeline, draft.state.apps[key].spec) or _update(draft, key, config, command.image)
     else:
@@ -318,7 +318,7 @@ def end(draft: Draft, command: EndPipelineRun) -> AnyOutcome:
     run = _current(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
-    return end_as(draft, run, RunState.FAILED if command.reason else RunState.SUCCESS, command.reason)
+    return end_as(draft, run, PipelineRunStatus.FAILED if command.reason else PipelineRunStatus.SUCCESS, command.reason)
 
 
 def cancel(draft: Draft, command: CancelPipelineRun) -> AnyOutcome:
@@ -327,7 +327,7 @@ def cancel(draft: Draft, command: CancelPipelineRun) -> AnyOutcome:
         return not_found("run", command.run_id)
     if run.status.ended:
         return conflict(f"run {run.id!r} has ended: {run.status}")
-    return end_as(draft, run, RunState.CANCELED, "")
+    return end_as(draft, run, PipelineRunStatus.CANCELED, "")
 
 
 def rerun(draft: Draft, command: RerunPipeline) -> AnyOutcome:

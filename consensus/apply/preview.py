@@ -18,6 +18,7 @@ from consensus.apply import (
     certificate,
     cluster_image,
     config_file,
+    copy_record,
     job,
     pipeline,
     rows,
@@ -25,7 +26,6 @@ from consensus.apply import (
     service,
     tenant,
     volume,
-    volume_copy,
 )
 from consensus.apply.draft import Draft
 from consensus.model.event import EventType
@@ -36,7 +36,7 @@ from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries import previews
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.namespaces import NAMED_TABLES, map_homes
+from consensus.queries.namespaces import NAMED_TABLES, map_namespaces
 from consensus.queries.previews import Step
 from consensus.store.names import make_key
 from consensus.store.tables import list_keys
@@ -51,7 +51,7 @@ _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
     "backup_schedules": lambda draft, key: backup.delete(draft, commands.DeleteBackupSchedule(key)),
     # By force, because the containers of the apps are still ending.
     "volumes": lambda draft, key: volume.delete(draft, commands.DeleteVolume(key, force=True)),
-    "kept_copies": lambda draft, key: volume_copy.delete_kept(draft, commands.DeleteKeptCopy(key)),
+    "kept_copies": lambda draft, key: copy_record.delete_kept(draft, commands.DeleteKeptCopy(key)),
     "secrets": lambda draft, key: secret.delete(draft, commands.DeleteSecret(key)),
     "config_files": lambda draft, key: config_file.delete(draft, commands.DeleteConfigFile(key)),
     "certificates": lambda draft, key: certificate.delete(draft, commands.DeleteCertificate(key)),
@@ -168,7 +168,7 @@ def _start(draft: Draft, row: Preview) -> AnyOutcome:
     tenant.emit(draft, EventType.TENANT_CREATED, own)
     row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
     draft.put(row)
-    key = make_key(map_homes(state, "pipelines"), row.id, row.id)
+    key = make_key(map_namespaces(state, "pipelines"), row.id, row.id)
     child = Pipeline(name=key, namespace=row.id, spec=parent.spec, created_at_s=now_s, updated_at_s=now_s)
     outcome = rows.create(draft, commands.CreatePipeline(previews.derive_pipeline(state, parent, row, child)))
     _emit(draft, EventType.PREVIEW_STARTED, row)

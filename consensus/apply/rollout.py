@@ -24,7 +24,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
@@ -112,7 +112,7 @@ def is_only_watched(state: State, deployment: Deployment) -> bool:
     if hooks is not None and hooks.post is not None and "post" not in deployment.skipped_hooks:
         run_id = deployment.run_of_hook("post")
         run = None if run_id is None else state.runs.get(run_id)
-        if run_id is None or (run is not None and run.status is not RunStatus.SUCCEEDED):
+        if run_id is None or (run is not None and run.status is not JobRunStatus.SUCCEEDED):
             return False
     return deployment.promoted
 

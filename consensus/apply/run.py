@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.run import Run, RunPolicy, RunStatus
+from consensus.model.run import JobRunStatus, Run, RunPolicy
 from consensus.model.task import DesiredState, Task, TaskState
 
 _EVENTS = {
-    RunStatus.SUCCEEDED: EventType.RUN_SUCCEEDED,
-    RunStatus.FAILED: EventType.RUN_FAILED,
-    RunStatus.STOPPED: EventType.RUN_STOPPED,
+    JobRunStatus.SUCCEEDED: EventType.RUN_SUCCEEDED,
+    JobRunStatus.FAILED: EventType.RUN_FAILED,
+    JobRunStatus.STOPPED: EventType.RUN_STOPPED,
 }
 
 
@@ -61,7 +61,7 @@ def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
             return []
         run = replace(run, free_at_s=draft.time_s, message="")
         draft.put_run(run)
-    taken = {task.slot for task in draft.state.list_run_tasks(run) if not task.ended} | set(run.completed)
+    taken = {task.slot for task in draft.state.list_run_tasks(run) if not task.is_ended_attempt} | set(run.completed)
     tasks = []
     for slot in slots:
         if slot in taken or not 1 <= slot <= run.policy.completions:
@@ -84,14 +84,14 @@ def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
 def note_change(draft: Draft, before: Task, task: Task) -> None:
     """Update the run of `task` after a change of the task's status."""
     run = draft.state.runs.get(task.run)
-    if run is None or run.status.finished or before.ended or not task.ended:
+    if run is None or run.status.finished or before.is_ended_attempt or not task.is_ended_attempt:
         return
     status = task.status
     if status.state is TaskState.COMPLETED:
         completed = tuple(sorted({*run.completed, task.slot}))
         run = replace(run, completed=completed)
         if len(completed) >= run.policy.completions:
-            finish(draft, run, RunStatus.SUCCEEDED, "")
+            finish(draft, run, JobRunStatus.SUCCEEDED, "")
         else:
             draft.put_run(run)
     elif not _was_cut_short(run, task) and (
@@ -111,7 +111,7 @@ def _was_cut_short(run: Run, task: Task) -> bool:
 def note_loss(draft: Draft, task: Task) -> None:
     """Count a failure if `task`, which is being deleted, may have run and has not reported its end."""
     run = draft.state.runs.get(task.run)
-    if run is None or run.status.finished or task.ended or task.status.state < TaskState.STARTING:
+    if run is None or run.status.finished or task.is_ended_attempt or task.status.state < TaskState.STARTING:
         return
     if _was_cut_short(run, task):
         return
@@ -123,17 +123,17 @@ def _count_failure(draft: Draft, run: Run, message: str) -> None:
     retry_at_s = draft.time_s + run.policy.delay_s(failures)
     run = replace(run, failures=failures, message=message, retry_at_s=retry_at_s)
     if failures > run.policy.backoff_limit:
-        finish(draft, run, RunStatus.FAILED, message)
+        finish(draft, run, JobRunStatus.FAILED, message)
     else:
         draft.put_run(run)
 
 
-def finish(draft: Draft, run: Run, status: RunStatus, message: str) -> None:
+def finish(draft: Draft, run: Run, status: JobRunStatus, message: str) -> None:
     """End a run, and stop its active tasks."""
     run = replace(run, status=status, message=message, finished_at_s=draft.time_s)
     draft.put_run(run)
     for task in draft.state.list_run_tasks(run):
-        if not task.ended:
+        if not task.is_ended_attempt:
             stop(draft, task)
     emit(draft, _EVENTS[status], run)
 

@@ -31,12 +31,12 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access
 from consensus.model.job import Job
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 from consensus.model.tenant import Quotas, Tenant, excess
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.copy_quota import count_tenant_use
+from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -83,7 +83,7 @@ def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
         for name in list_keys(state, "jobs", *tenant.namespaces):
             for run in state.list_runs(name):
                 if not run.status.finished:
-                    runs.finish(draft, run, RunStatus.STOPPED, "the tenant was suspended")
+                    runs.finish(draft, run, JobRunStatus.STOPPED, "the tenant was suspended")
     _change(draft, tenant, suspended=command.suspended)
     return Done()
 

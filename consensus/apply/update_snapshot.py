@@ -6,19 +6,19 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from consensus.apply import volume_copy, volume_group
+from consensus.apply import copy_record, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import RecordUpdateSnapshot
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
+from consensus.model.copy_record import copy_id
 from consensus.model.namespace import short
 from consensus.model.update_snapshot import UpdateSnapshot, UpdateSnapshots
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.model.volume_copy import copy_id
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.namespaces import map_homes
+from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.update_snapshots import get_snapshot_limit, is_in_use, list_update_snapshots
-from consensus.queries.volume_copies import find_live_copy, is_away, is_member, list_live_copies
 from consensus.queries.volume_groups import is_in_pool
 from consensus.store.names import make_key
 from consensus.store.state import State
@@ -70,7 +70,7 @@ def make_due(
     # An earlier update that never started a container has left the data as it was.
     is_repair = is_repair and all(each.is_repair for each in known if each.due_for and each.app == app.name)
     word = f"{short(volume.name)[:_LONGEST_STEM]}-before-{draft.mint()}"
-    name = make_key(map_homes(state, "volumes"), volume.namespace, word)
+    name = make_key(map_namespaces(state, "volumes"), volume.namespace, word)
     others = [each for each in known if not each.due_for or (each.app != app.name and each.app in state.apps)]
     due = UpdateSnapshot(name=name, app=app.name, due_for=revisions, is_repair=is_repair, hook=hook)
     _put(draft, volume.name, [*others, due])
@@ -117,7 +117,7 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
         snapshot=True,
     )
     draft.put(snapshot)
-    volume_copy.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
+    copy_record.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
     _put(draft, volume.name, [*others, replace(due, due_for=(), hook="", problem="")])
     _delete_unused(draft, _list_replaced(draft.state, volume.name, due.app))
     return Done()
@@ -165,9 +165,9 @@ def _delete_unused(draft: Draft, names: Iterable[str]) -> None:
             volume_group.leave_group(draft, name, deleted=True)
             for copy in list_live_copies(draft.state, name):
                 if copy.status == "present" and is_member(draft.state, copy.node_id):
-                    volume_copy.discard(draft, snapshot, copy)
+                    copy_record.discard(draft, snapshot, copy)
                 else:
-                    volume_copy.forget_live(draft, copy)
+                    copy_record.forget_live(draft, copy)
             _unlist(draft, snapshot)
             draft.delete(Volume, name)
 

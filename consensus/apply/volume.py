@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup, update_snapshot, volume_copy, volume_group
+from consensus.apply import backup, copy_record, update_snapshot, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
@@ -13,8 +13,8 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.replica_volumes import OWNER, explain_taken_volume
-from consensus.queries.volume_copies import find_live_copy
 from consensus.queries.volume_groups import make_default_policy
 
 
@@ -48,10 +48,10 @@ def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> An
             return outcome
     if volume.type == "local" and volume.node_id is not None:
         if command.engine_name:
-            volume_copy.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
+            copy_record.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
         elif volume.cloned_from is None:
             volume_group.set_default_policy(draft, volume.name, per_node=per_node)
-            volume_copy.allow_new(draft, volume.name, volume.node_id)
+            copy_record.allow_new(draft, volume.name, volume.node_id)
     return Done()
 
 
@@ -90,7 +90,7 @@ def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
     volume_group.set_default_policy(draft, volume.name, per_node=bool(task.bound_to))
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
-        volume_copy.allow_new(draft, volume.name, task.node_id)
+        copy_record.allow_new(draft, volume.name, task.node_id)
 
 
 def used_by(name: str, users: list[Task]) -> Refusal | None:
@@ -109,6 +109,6 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
         backup.forget_of(draft, volume.name)
         update_snapshot.forget_volume(draft, volume)
         volume_group.leave_group(draft, volume.name, deleted=True)
-        volume_copy.delete_data(draft, volume)
+        copy_record.delete_data(draft, volume)
         draft.delete(Volume, volume.name)
     return refusal or Done()

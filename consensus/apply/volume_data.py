@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import volume_copy, volume_group
+from consensus.apply import copy_record, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.apply.volume import bind_first, provide_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, ResetVolume, RestoreKeptCopy
+from consensus.model.copy_record import copy_id
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import copy_id
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
-from consensus.queries.namespaces import map_homes
-from consensus.queries.replica_volumes import make_owner_labels
-from consensus.queries.volume_copies import (
+from consensus.queries.copy_records import (
     find_live_copy,
     is_away,
     is_member,
@@ -24,6 +22,8 @@ from consensus.queries.volume_copies import (
     list_blocking_users,
     list_live_copies,
 )
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.replica_volumes import make_owner_labels
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 
@@ -47,7 +47,7 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         volume_group.set_default_policy(draft, volume.name)
     source = find_live_copy(state, volume.name, volume.node_id)
     if command.moved and command.engine_name and source is not None and source.status == "present":
-        volume_copy.discard(draft, volume, source, moved=True)
+        copy_record.discard(draft, volume, source, moved=True)
         _switch(draft, volume, command.node_id, command.engine_name, line=source.line)
     else:
         _switch(draft, volume, command.node_id, command.engine_name, line=draft.mint())
@@ -61,7 +61,7 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
         return not_found("kept copy", command.copy_id)
     if not copy.found or is_away(state, copy.node_id):
         return conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away or has not reported it yet")
-    name = find_or_make_key(map_homes(state, "volumes"), copy.namespace, command.volume)
+    name = find_or_make_key(map_namespaces(state, "volumes"), copy.namespace, command.volume)
     volume = state.volumes.get(name) or Volume(
         name=name, namespace=copy.namespace, labels=make_owner_labels(state, name), created_at_s=draft.time_s
     )
@@ -72,11 +72,11 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
     if users:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
     volume_group.leave_group(draft, name)
-    volume_copy.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=command.volume)
+    copy_record.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=command.volume)
     for other in map(state.live_copies.__getitem__, state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, copy.engine_name)):
         # The machine's former node may still have a record of it.
         if (other.volume, other.node_id) != (name, volume.node_id):
-            volume_copy.disown(draft, other)
+            copy_record.disown(draft, other)
     _switch(draft, volume, copy.node_id, copy.engine_name, line=draft.mint())
     return Done()
 
@@ -95,14 +95,14 @@ def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
         refusal = used_by(volume.name, [task for task in list_active_users(state, volume.name) if task.node_id == home])
         if refusal is not None:
             return refusal
-        volume_copy.retire(draft, volume, home, "replaced")
+        copy_record.retire(draft, volume, home, "replaced")
         draft.put(replace(volume, node_id=None))
         missing = [node_id for node_id in missing if node_id != home]
     elif not missing:
         return conflict(f"the data of volume {volume.name!r} is not missing on node {home}, so nothing was changed")
     for node_id in missing:
         _replace_waiting(draft, volume.name, node_id)
-        volume_copy.allow_new(draft, volume.name, node_id)
+        copy_record.allow_new(draft, volume.name, node_id)
     draft.emit(EventType.VOLUME_RESET, [f"volume/{volume.name}"], volume=volume.name, node_id=home)
     return Done()
 
@@ -121,7 +121,7 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
         unused = state.kept_copies.get(key) or state.discarded_copies.get(key)
         if volume is None or (unused is not None and unused.node_id == node_id):
             return conflict(f"the copy on node {node_id} is no longer the data of volume {name!r}")
-        volume_copy.make_live(draft, name, node_id, command.engine_name, line="")
+        copy_record.make_live(draft, name, node_id, command.engine_name, line="")
         return Done()
     task = next((task for task in state.list_volume_users(name) if task.node_id == node_id and task.wanted), None)
     if task is None:
@@ -131,9 +131,9 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
         provide_volumes(draft, state.specs[task.app, task.revision])
         bind_first(draft, task)
     elif volume.node_id == node_id:
-        volume_copy.expect_legacy(draft, name, node_id)
+        copy_record.expect_legacy(draft, name, node_id)
     else:
-        volume_copy.allow_new(draft, name, node_id)
+        copy_record.allow_new(draft, name, node_id)
     return Done()
 
 
@@ -146,15 +146,15 @@ def _switch(draft: Draft, volume: Volume, node_id: str, engine_name: str, *, lin
         home = find_live_copy(draft.state, volume.name, volume.node_id)
         if home is not None and home.status == "missing":
             _replace_waiting(draft, volume.name, volume.node_id)
-        volume_copy.retire(draft, volume, volume.node_id, "replaced")
-    volume_copy.retire(draft, volume, node_id, "replaced")
+        copy_record.retire(draft, volume, volume.node_id, "replaced")
+    copy_record.retire(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
     if engine_name:
-        volume_copy.make_live(draft, volume.name, node_id, engine_name, line=line)
+        copy_record.make_live(draft, volume.name, node_id, engine_name, line=line)
 
 
 def _replace_waiting(draft: Draft, volume: str, node_id: str) -> None:
     """Replace the tasks that wait for missing data. Their successors start at once, wherever the data is now."""
     for task in draft.state.list_volume_users(volume):
-        if task.node_id == node_id and task.wanted and not task.ended and task.id in draft.state.tasks:
+        if task.node_id == node_id and task.wanted and not task.is_ended_attempt and task.id in draft.state.tasks:
             forget(draft, task, recreate=True)

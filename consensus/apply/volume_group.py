@@ -28,13 +28,13 @@ from consensus.model.volume_group import (
     LONGEST_LEASE_S,
     DiscardedMirror,
     Mirror,
-    PoolReport,
+    StoragePoolReport,
     VolumeGroup,
     VolumePolicy,
     mirror_id,
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.volume_copies import is_away, is_member
+from consensus.queries.copy_records import is_away, is_member
 from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool, list_with_data, make_default_policy
 
 
@@ -237,7 +237,7 @@ def forget_mirrors(draft: Draft, command: ForgetMirrors) -> AnyOutcome:
 def forget_node(draft: Draft, node_id: str) -> None:
     """Delete the records of a removed node. A machine that joins under its name starts without any."""
     if node_id in draft.state.storage_pools:
-        draft.delete(PoolReport, node_id)
+        draft.delete(StoragePoolReport, node_id)
     for order_id in sorted(key for key, order in draft.state.mirror_discards.items() if order.node_id == node_id):
         draft.delete(DiscardedMirror, order_id)
     for _, group in sorted(draft.state.volume_groups.items()):
@@ -253,7 +253,7 @@ def forget_cluster(draft: Draft) -> None:
     for order_id in sorted(draft.state.mirror_discards):
         draft.delete(DiscardedMirror, order_id)
     for node_id in sorted(draft.state.storage_pools):
-        draft.delete(PoolReport, node_id)
+        draft.delete(StoragePoolReport, node_id)
 
 
 # -- fences

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import task, volume_copy
+from consensus.apply import copy_record, task
 from consensus.apply.draft import Draft
 from consensus.apply.volume_group import make_group, put_group, require_group
 from consensus.commands import (
@@ -23,12 +23,12 @@ from consensus.commands import (
     StopForHandover,
 )
 from consensus.encoding.timestamp import format_utc
+from consensus.model.copy_record import copy_id, is_pooled
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.volume_copy import copy_id, is_pooled
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.volume_copies import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
 from consensus.queries.volume_groups import (
     can_have_pool,
     explain_spread,
@@ -163,7 +163,7 @@ def finish_handover(draft: Draft, command: FinishHandover) -> AnyOutcome:
     for name in names:
         source = find_live_copy(draft.state, name, group.writer)
         assert source is not None
-        volume_copy.discard(draft, draft.state.volumes[name], source, moved=True)
+        copy_record.discard(draft, draft.state.volumes[name], source, moved=True)
         _bind(draft, name, handover.to, command.engine_names[name], source.line)
     _change_writer(draft, replace(group, handover=None), handover.to)
     _emit(draft, EventType.VOLUME_MOVED, group, handover.to, reason=handover.reason)
@@ -251,7 +251,7 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
             task.retire(draft, each)
     for name in group.volumes:
         source = find_live_copy(draft.state, name, group.writer)
-        volume_copy.retire(draft, draft.state.volumes[name], group.writer, "failed_over")
+        copy_record.retire(draft, draft.state.volumes[name], group.writer, "failed_over")
         # A copy that a person has accepted may be older than the backups, which then must not be thinned out.
         line = draft.mint() if source is None or failover.ordered else source.line
         _bind(draft, name, to, command.engine_names[name], line)
@@ -274,9 +274,9 @@ def _check_copies(draft: Draft, volumes: list[str], engine_names: Mapping[str, s
 
 def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str) -> None:
     volume = draft.state.volumes[name]
-    volume_copy.retire(draft, volume, node_id, "replaced")
+    copy_record.retire(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
-    volume_copy.make_live(draft, name, node_id, engine_name, line=line)
+    copy_record.make_live(draft, name, node_id, engine_name, line=line)
 
 
 def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
@@ -292,15 +292,15 @@ def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
     if to == former:
         return
     for each in list_group_tasks(draft.state, group):
-        if each.node_id == former and not each.ended and each.id in draft.state.tasks:
+        if each.node_id == former and not each.is_ended_attempt and each.id in draft.state.tasks:
             task.release(draft, each)
     for name in sorted(find_companions(draft.state, group.volumes[0])):
         # No container has started on such a volume, so it is empty. It would tie the apps to the old writer.
         volume, copy = draft.state.volumes[name], find_live_copy(draft.state, name, former)
         if volume.node_id == former and copy is not None and copy.status == "new":
-            volume_copy.retire(draft, volume, former, "replaced")
+            copy_record.retire(draft, volume, former, "replaced")
             draft.put(replace(volume, node_id=to))
-            volume_copy.allow_new(draft, name, to)
+            copy_record.allow_new(draft, name, to)
 
 
 def _emit(draft: Draft, event_type: EventType, group: VolumeGroup, to: str, **data: Any) -> None:

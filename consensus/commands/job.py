@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.job import JobSpec
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 
 
 class CreateJob(Command, frozen=True):
@@ -58,7 +58,7 @@ class EndRun(Command, frozen=True):
     """Ends a run. Its active tasks are stopped, and their logs are kept."""
 
     run_id: str
-    status: RunStatus
+    status: JobRunStatus
     message: str
 
 

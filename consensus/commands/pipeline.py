@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command, CreateRow
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec
-from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, RunState
+from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineOwner
 from consensus.model.ssh import PinnedHostKey
 
@@ -125,4 +125,4 @@ class EndPipelineNotice(Command, frozen=True):
     """A server has heard that a run is in the state `status`, or its node has given up."""
 
     id: str
-    status: RunState
+    status: PipelineRunStatus

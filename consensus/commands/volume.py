@@ -1,10 +1,10 @@
-"""Volumes, and the copies of their data (`consensus.model.volume_copy`)."""
+"""Volumes, and the copies of their data (`consensus.model.copy_record`)."""
 
 from __future__ import annotations
 
 from consensus.commands.base import Command
+from consensus.model.copy_record import CopyName, FoundCopy
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, FoundCopy
 from consensus.model.volume_group import VolumePolicy
 
 

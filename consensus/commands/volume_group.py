@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from consensus.commands.base import Command
 from consensus.model.quantity import Memory
-from consensus.model.volume_group import HandoverReason, PoolReport, Promotion, VolumePolicy
+from consensus.model.volume_group import HandoverReason, Promotion, StoragePoolReport, VolumePolicy
 
 # -- from users
 
@@ -106,7 +106,7 @@ class FinishFailover(Command, frozen=True):
 
 
 class ReportPool(Command, frozen=True):
-    report: PoolReport
+    report: StoragePoolReport
 
 
 class ReportMirror(Command, frozen=True):

@@ -46,7 +46,7 @@ path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
 secret.py            secrets; config_file.py: config files; versions.py: their versions
-volume.py            volumes; backup.py: their scheduled backups; volume_copy.py: their live, kept and discarded copies
+volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none

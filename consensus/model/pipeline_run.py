@@ -22,7 +22,7 @@ def is_commit_id(text: str) -> bool:
     return _COMMIT_ID.fullmatch(text) is not None
 
 
-class RunState(enum.StrEnum):
+class PipelineRunStatus(enum.StrEnum):
     PENDING = "pending"
     RUNNING = "running"
     SUCCESS = "success"
@@ -31,7 +31,7 @@ class RunState(enum.StrEnum):
 
     @property
     def ended(self) -> bool:
-        return self not in (RunState.PENDING, RunState.RUNNING)
+        return self not in (PipelineRunStatus.PENDING, PipelineRunStatus.RUNNING)
 
 
 class Commit(Struct, frozen=True):
@@ -91,7 +91,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
     number: int
     reason: str = "manual"
     created_at_s: float
-    status: RunState = RunState.PENDING
+    status: PipelineRunStatus = PipelineRunStatus.PENDING
     node_id: str = ""
     attempt: int = 0
     steps: list[ReachedStep] = field(default_factory=list)

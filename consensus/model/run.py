@@ -14,7 +14,7 @@ LONGEST_RETRY_DELAY_S = 360.0
 """Kubernetes' limit for jobs."""
 
 
-class RunStatus(enum.StrEnum):
+class JobRunStatus(enum.StrEnum):
     """`stopped`: by a user, or by a later run that replaces this one."""
 
     RUNNING = "running"
@@ -24,7 +24,7 @@ class RunStatus(enum.StrEnum):
 
     @property
     def finished(self) -> bool:
-        return self is not RunStatus.RUNNING
+        return self is not JobRunStatus.RUNNING
 
 
 class RunPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -67,7 +67,7 @@ class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
     scheduled_at_s: float | None = None
     created_at_s: float
     free_at_s: float = 0.0
-    status: RunStatus = RunStatus.RUNNING
+    status: JobRunStatus = JobRunStatus.RUNNING
     message: str = ""
     failures: int = 0
     completed: tuple[int, ...] = ()

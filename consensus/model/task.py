@@ -154,12 +154,12 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.state is TaskState.RUNNING and self.worst_health.serves
 
     @property
-    def in_order(self) -> bool:
+    def lets_replica_serve(self) -> bool:
         """Whether a container beside the main one runs as it should, or has done its work."""
         return (self.state is TaskState.RUNNING and self.serves) or (self.final and self.state is TaskState.COMPLETED)
 
     @property
-    def failing(self) -> bool:
+    def has_faulted(self) -> bool:
         """Whether a container beside the main one ended with an error, was restarted or is unhealthy.
 
         An init container may fail until it has completed.
@@ -227,7 +227,9 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def awaits_address(self) -> bool:
         """Whether a container of the task may start at any moment, or has started, at an address that is not known."""
-        may_run = (self.wanted and not self.ended and not self.status.final) or not self.status.state.terminal
+        may_run = (
+            self.wanted and not self.is_ended_attempt and not self.status.final
+        ) or not self.status.state.terminal
         return self.node_id is not None and may_run and self.addresses[0] is None
 
     @property
@@ -241,7 +243,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.waits_for or read_wait(self.placement_message if self.node_id is None else self.status.message)
 
     @property
-    def ended(self) -> bool:
+    def is_ended_attempt(self) -> bool:
         """Whether this is an attempt that has ended, which only uses disk space."""
         return bool(self.run) and self.status.state.terminal
 
@@ -255,9 +257,9 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The combined result of all health checks. A failed container makes the task unhealthy, and an unready one
         makes it unready."""
         own = self.status.worst_health
-        if not self.containers or not own.serves or self.out_of_order is None:
+        if not self.containers or not own.serves or self.blocking_container is None:
             return own
-        other = self.containers[self.out_of_order]
+        other = self.containers[self.blocking_container]
         if other.state is TaskState.FAILED or other.worst_health in (Health.UNHEALTHY, Health.FAILED):
             return Health.UNHEALTHY
         return Health.UNREADY if other.worst_health is Health.UNREADY else Health.STARTING
@@ -265,20 +267,20 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def message(self) -> str:
         """The reason for the state or the health, from the node; "" if there is none."""
-        other = None if self.status.message or not self.containers else self.out_of_order
+        other = None if self.status.message or not self.containers else self.blocking_container
         if other is None or self.status.state is not TaskState.RUNNING:
             return self.status.message
         return f"{other.lstrip('_')}: {self.containers[other].message or self.containers[other].state.word}"
 
     @property
-    def out_of_order(self) -> str | None:
+    def blocking_container(self) -> str | None:
         """The first init container or sidecar that keeps the task from being healthy."""
-        return next((name for name, status in self.containers.items() if not status.in_order), None)
+        return next((name for name, status in self.containers.items() if not status.lets_replica_serve), None)
 
     @property
     def serving(self) -> bool:
         """Whether the task gets requests."""
-        return self.wanted and self.status.serves and (not self.containers or self.out_of_order is None)
+        return self.wanted and self.status.serves and (not self.containers or self.blocking_container is None)
 
     @property
     def failing(self) -> bool:
@@ -290,7 +292,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return True
         if status.health is Health.UNREADY and status.has_wrong_port:
             return True
-        return bool(self.containers) and any(other.failing for other in self.containers.values())
+        return bool(self.containers) and any(other.has_faulted for other in self.containers.values())
 
     @property
     def name(self) -> str:

@@ -2,7 +2,7 @@
 
 policy    what users ask for a volume
 group     the volumes that are mounted together. They have one writer, are copied at one instant, and move together.
-mirror    a read-only copy of a group on another node; users call it a copy
+mirror    a read-only copy of a group on another node; copy_record.py has the other kinds of copy
 round     the snapshots of a group at one instant, which the writer sends to its mirrors. The state has no rounds.
 epoch     the log index at which a group got its writer, volumes or fence. Mirrors refuse rounds of other epochs.
 handover  a planned move, which loses nothing
@@ -92,7 +92,7 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             yield "max_loss", str(error)
 
 
-class PoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Whether a node can have a storage pool, which it makes when a volume first needs it.
 
     Attributes:

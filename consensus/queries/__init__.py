@@ -5,7 +5,7 @@ awaited_ports.py    the ports on which a replica must listen before it gets requ
 certificates.py     which certificate serves a domain
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
                     daemon's user
-copy_quota.py       what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count
+mirror_quota.py     what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count
 data_uses.py        what uses a secret or a config file, and which versions of it
 domains.py          which apps have a domain, and which nodes answer it
 drain.py            the progress of a node's drain, and the reasons why tasks are still on the node
@@ -35,7 +35,7 @@ sealed.py           where the replicated state has values that the member key se
 stop_order.py       the order in which apps that are stopped or deleted together end
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
 update_snapshots.py which snapshots are due before updates, and which are in use
-volume_copies.py    questions about the copies of volumes' data, and the words for users about them
+copy_records.py     questions about the copies of volumes' data, and the words for users about them
 volume_groups.py    which volumes are mounted together, and how many copies they are to have
 volume_moves.py     what a node that is drained, removed or deleted still has of volumes with copies
 writers.py          which tasks may write to a volume at the same time

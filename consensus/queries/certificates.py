@@ -18,7 +18,7 @@ from consensus.model.certificate import Certificate
 from consensus.model.http_route import AUTO, OFF, HttpRoute, wildcard_of
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.queries.domains import get_api_domain
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -90,7 +90,7 @@ def _get_expiry_s(row: Certificate) -> float:
 def exists(state: State, namespace: str, tls: str) -> bool:
     """Return whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
     given, name = split(tls)
-    key = find_key(map_homes(state, "certificates"), namespace, name) if given in (None, namespace) else None
+    key = find_key(map_namespaces(state, "certificates"), namespace, name) if given in (None, namespace) else None
     return key is not None and state.certificates[key].source == "uploaded"
 
 

@@ -14,7 +14,7 @@ from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.observability_settings import LoggingSettings, TracingSettings
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -109,7 +109,7 @@ def list_users(state: State, table: str, key: str) -> list[str]:
 
 def list_further_users(state: State, secret: str) -> list[str]:
     """Return what else uses the secret with this key, such as ``pipeline web``."""
-    home = map_homes(state, "secrets")
+    home = map_namespaces(state, "secrets")
     namespace = home(secret) or DEFAULT
     pipelines = [
         f"pipeline {short(name)}"
@@ -135,7 +135,7 @@ def resolve_secret(state: State, reference: str) -> str | None:
     None if there is no such secret.
     """
     namespace, name = split(reference)
-    return find_key(map_homes(state, "secrets"), namespace or DEFAULT, name)
+    return find_key(map_namespaces(state, "secrets"), namespace or DEFAULT, name)
 
 
 def _is_live(state: State, owner: str, revision: int) -> bool:
@@ -146,6 +146,6 @@ def _is_live(state: State, owner: str, revision: int) -> bool:
             return True
     if job is not None and job.revision == revision:
         return True
-    tasks = (task for task in state.list_app_tasks(owner) if task.revision == revision and not task.ended)
+    tasks = (task for task in state.list_app_tasks(owner) if task.revision == revision and not task.is_ended_attempt)
     # The replicas of a deleted app only end, and have their files already: its secrets may be deleted with it.
     return any(app is not None or (task.run != "" and task.wanted) for task in tasks)

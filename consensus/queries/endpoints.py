@@ -46,7 +46,7 @@ def is_reached_at_own_nodes(state: State, app: App) -> bool:
 
 
 def is_endpoint(state: State, task: Task, service: str) -> bool:
-    """Return whether a replica of an app in `service` takes traffic, or runs and may be unready there."""
+    """Return whether a replica is ready for `service`, or is running and the service includes unready replicas."""
     if state.takes_traffic(task, service):
         return True
     virtual = state.apps[task.app].spec.find_virtual_service(service)

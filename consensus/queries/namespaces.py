@@ -13,7 +13,7 @@ from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.model.access import ANY
 from consensus.model.namespace import Reach
 from consensus.outcomes import Refusal, RefusalCode
-from consensus.store.names import Home
+from consensus.store.names import NamespaceOfKey
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_command_table, find_namespace, find_row_namespace
 
@@ -23,7 +23,7 @@ WORKLOADS = ("apps", "jobs")
 """Their names are unique together, because a task says only the name of the app or job that it belongs to."""
 
 
-def map_homes(state: State, *tables: str) -> Home:
+def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
     """Return the namespaces of the rows of `tables`, for `consensus.store.names`."""
 
     def home(key: str) -> str | None:

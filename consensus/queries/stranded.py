@@ -9,7 +9,7 @@ from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.volume_copies import is_away, list_standby_nodes, suggest_promotion, suggest_restore
+from consensus.queries.copy_records import is_away, list_standby_nodes, suggest_promotion, suggest_restore
 from consensus.queries.volume_groups import find_group, foresee_failover_problem, is_in_pool
 from consensus.store.state import State
 

@@ -7,7 +7,7 @@ from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.store.state import State
 
 

@@ -10,16 +10,16 @@ from msgspec.structs import replace
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.cloud_machine import ZONE_LABEL
 from consensus.model.container_values import capability
+from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
 from consensus.model.node import Node
 from consensus.model.setting import section_of
 from consensus.model.task import Task
-from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict, invalid, not_found
-from consensus.queries.volume_copies import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.writers import writes_from_afar
 from consensus.store import lookups
 from consensus.store.state import State
@@ -60,7 +60,7 @@ def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
 def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks whose containers may use the group's volumes, now or after a restart."""
     placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)
-    return [each for each in placed if not each.ended and not state.has_done_its_work(each)]
+    return [each for each in placed if not each.is_ended_attempt and not state.has_done_its_work(each)]
 
 
 def find_policy(state: State, volume: str) -> VolumePolicy:
@@ -293,7 +293,7 @@ def _list_mounted_by(state: State, owner: str) -> Iterator[Mounted]:
     # Tasks of other revisions, and those of hooks, may mount other volumes than their owner's spec.
     for task_id in state.task_ids_by_app.get(owner, ()):
         task = state.tasks[task_id]
-        if not task.ended and state.specs[owner, task.revision].all_volumes:
+        if not task.is_ended_attempt and state.specs[owner, task.revision].all_volumes:
             yield select_local(state, state.resolve_spec(task))
 
 

@@ -10,7 +10,7 @@ from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import (
     has_lost_writer,
     is_in_pool,

@@ -28,7 +28,7 @@ def find_contested_volume(state: State, task: Task, other: Task) -> str:
     Wanted tasks of different apps, jobs or runs may write together, because users have configured them so.
     """
     one, two = state.resolve_spec(task).written_volumes, state.resolve_spec(other).written_volumes
-    if not one or not two or other.ended:
+    if not one or not two or other.is_ended_attempt:
         return ""
     app = state.apps.get(task.app)
     of_one_app = app is not None and other.app == task.app and (other.wanted or is_of_app(app, other))
@@ -153,7 +153,7 @@ def waits_for_node(state: State, task: Task) -> bool:
     if node is None or node.status is not NodeStatus.LOST:
         return False
     app, job = state.apps.get(task.app), state.jobs.get(task.app)
-    alone = job is not None and job.spec.concurrency_policy != "allow" and not task.ended
+    alone = job is not None and job.spec.concurrency_policy != "allow" and not task.is_ended_attempt
     if app is None and not (task.run and (task.wanted or alone)):
         return False
     return state.resolve_spec(task).keep_lost or writes_from_afar(state, app, task)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import address, reboot, second_factor, volume_copy, volume_group
+from consensus.apply import address, copy_record, reboot, second_factor, volume_group
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
@@ -63,7 +63,7 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
     # Only the old node could have ended these, and until then no container would mount the volume.
     for volume in image.state.volume_adoptions:
         draft.delete(VolumeAdoption, volume)
-    volume_copy.forget_cluster(draft, before.id)
+    copy_record.forget_cluster(draft, before.id)
     volume_group.forget_cluster(draft)
     # New nodes may get the names of the old ones, and nobody has ordered their reboot.
     reboot.forget(draft)

@@ -28,6 +28,7 @@ from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster import Cluster
 from consensus.model.cluster_image import ClusterImage, ImageVersion, found_version, image_id
 from consensus.model.config_file import ConfigFile, ConfigVersion
+from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.deployment import Deployment, shares
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan
@@ -60,8 +61,7 @@ from consensus.model.update_snapshot import UpdateSnapshots
 from consensus.model.upgrade import Upgrade
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import DiscardedCopy, KeptCopy, LiveCopy
-from consensus.model.volume_group import DiscardedMirror, PoolReport, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import DiscardedMirror, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.model.workload import intolerable
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -190,7 +190,7 @@ class State(Struct, frozen=True, kw_only=True):
     volume_policies: Annotated[Map[str, VolumePolicy], Table(key="volume", level=4)] = Map()
     volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
     mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
-    storage_pools: Annotated[Map[str, PoolReport], Table(key="node_id", level=4)] = Map()
+    storage_pools: Annotated[Map[str, StoragePoolReport], Table(key="node_id", level=4)] = Map()
     login_providers: Annotated[Map[str, LoginProvider], Table(key="name", level=4)] = Map()
     provider_users: Annotated[Map[str, ProviderUser], Table(key="user_id", level=4)] = Map()
     second_factors: Annotated[Map[str, SecondFactor], Table(key="user_id", level=4)] = Map()
@@ -284,7 +284,7 @@ class State(Struct, frozen=True, kw_only=True):
 
     def list_blocking_tasks(self, run: Run) -> list[Task]:
         """Return the unfinished tasks of the same owner's earlier runs, including forgotten runs."""
-        earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.ended)
+        earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.is_ended_attempt)
         return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
 
     def resolve_spec(self, task: Task) -> AppSpec:

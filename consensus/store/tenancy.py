@@ -22,7 +22,7 @@ TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
 
 
 def use_of_tenant(state: State, tenant: Tenant) -> Use:
-    """Return the use of its namespaces, in which each volume counts once: see `consensus.queries.copy_quota`."""
+    """Return the use of its namespaces, in which each volume counts once: see `consensus.queries.mirror_quota`."""
     used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
     return used.with_defaults(tenant.defaults)
 

@@ -66,7 +66,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "wait": "commands.monitoring.status:wait",
         "node": "commands.cluster.node:node",
         "cloud": "commands.cluster.cloud:cloud",
-        "pool": "commands.cluster.pool:pool",
+        "pool": "commands.cluster.node_pool:pool",
         "address": "commands.network.address:address",
         "overlay": "commands.network.overlay:overlay",
         "cluster": "commands.cluster.cluster:cluster",

@@ -18,7 +18,7 @@ RETRYABLE = frozenset({429, 502, 503, 504})
 """Statuses after which a request is repeated. A write that was answered 504 may have taken effect; its Idempotency-Key
 makes the API answer the repeated request with the outcome of the first."""
 COME_AGAIN = RETRYABLE
-"""The name in commit 4a334b3."""
+"""The name in version 0.2.0."""
 
 
 class Answer(Protocol):

@@ -15,7 +15,7 @@ class Client(AsyncMethods):
 
 
 def __getattr__(name: str) -> Any:
-    """Import `SyncClient` on first use: programs for commit 4a334b3 take it from this module."""
+    """Import `SyncClient` on first use: programs for version 0.2.0 take it from this module."""
     if name != "SyncClient":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from hivemind.client.sync_client import SyncClient

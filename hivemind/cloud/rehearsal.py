@@ -1,4 +1,4 @@
-"""What drivers check themselves, because providers have no rehearsal, or one that looks at little but permissions."""
+"""Validates the order of a machine where the provider has no dry run, or one that checks only permissions."""
 
 from __future__ import annotations
 

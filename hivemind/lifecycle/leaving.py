@@ -75,7 +75,7 @@ class Leaving:
         """
         await trio.lowlevel.checkpoint()
         state = self._fsm.state
-        if len(state.nodes) == 1 and not all(task.ended for task in state.tasks.values()):
+        if len(state.nodes) == 1 and not all(task.is_ended_attempt for task in state.tasks.values()):
             raise PeerRefusal("conflict", "this is the last node, and no other could run its apps: delete them first")
         for hold in list_written(state, self._node_id) if self._has_others() else ():
             if hold.pinned:

@@ -1,6 +1,6 @@
 """The daemon of a node.
 
-run.py                the process: settings, log, engine and identity, then the daemon
+process.py            the process: settings, log, engine and identity, then the daemon
 assembly.py           makes the core (core.py), which all parts are built on, and the membership
 parts.py              makes the groups of parts and connects them. The groups:
                       cluster_parts.py, key_parts.py, host_parts.py, network_parts.py, container_parts.py,
@@ -12,7 +12,7 @@ daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
 volume_watch.py       alerts about volumes that are full
 fence_parts.py        the fences around replicas whose volumes fail over by themselves
-copy_watch.py         alerts about copies of volumes that are late
+mirror_watch.py       alerts about copies of volumes that are late
 engine.py             which engine runs this node's tasks; engine_memory.py: remembers it on disk
 facts.py              engine, sizes and addresses of this node; fact_keeper.py: reports their changes
 data_values.py        the values of secrets and configs for the node's containers; secret_reader.py: for other uses

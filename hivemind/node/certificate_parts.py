@@ -7,7 +7,7 @@ from functools import partial
 
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.replica.challenges import Challenges
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
@@ -71,7 +71,7 @@ class CertificateParts:
 def _config_file(fsm: StateMachine, reference: str) -> bytes:
     """Raises LookupError."""
     state, (namespace, name) = fsm.state, split(reference)
-    row = state.config_files.get(find_or_make_key(map_homes(state, "config_files"), namespace or DEFAULT, name))
+    row = state.config_files.get(find_or_make_key(map_namespaces(state, "config_files"), namespace or DEFAULT, name))
     if row is None:
         raise LookupError(f"there is no config file {reference!r}")
     return state.config_versions[version_id(row.name, row.version)].content

@@ -7,13 +7,13 @@ from functools import partial
 
 from consensus.model.task import Task, TaskStatus
 from consensus.replica.state_machine import StateMachine
-from hivemind.node.copy_watch import CopyWatch
 from hivemind.node.core import NodeCore
 from hivemind.node.data_values import DataValues
 from hivemind.node.export_parts import Tracing
 from hivemind.node.fence_parts import make_fence_keeper
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.key_parts import KeyParts
+from hivemind.node.mirror_watch import MirrorWatch
 from hivemind.node.network_parts import NetworkParts
 from hivemind.node.proxy_parts import ProxyParts
 from hivemind.node.volume_watch import VolumeWatch
@@ -161,7 +161,7 @@ class ContainerParts:
             pulls=images.pulls,
             caught_up=caught_up,
         )
-        self.copy_watch = CopyWatch(fsm, core.proposer, self.mirrors)
+        self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
 

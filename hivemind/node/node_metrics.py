@@ -10,8 +10,8 @@ from hivemind.node.network_parts import NetworkParts
 from hivemind.node.proxy_parts import ProxyParts
 from hivemind.observability import gossip_metrics, metrics
 from hivemind.observability.container_metrics import of_usage
-from hivemind.observability.copy_metrics import collect_copy_metrics
 from hivemind.observability.dns_metrics import of_names
+from hivemind.observability.mirror_metrics import collect_copy_metrics
 from hivemind.observability.part_metrics import collect_part_metrics
 from hivemind.observability.request_metrics import of_requests
 from membership import Membership

@@ -8,7 +8,7 @@ from functools import partial
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.queries.image_policy import list_policies
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
@@ -66,7 +66,7 @@ def _tools(
 
     def rollout(pipeline: Pipeline) -> str:
         state = core.fsm.state
-        app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
+        app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
         found = None if app is None else state.find_deployment(app)
         # A paused one waits for a user.
         return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""

@@ -12,11 +12,11 @@ import trio
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
+from consensus.model.copy_record import is_pooled, live_id
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import is_pooled, live_id
-from consensus.queries.volume_copies import find_live_copy, is_away, list_full_volumes
+from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine

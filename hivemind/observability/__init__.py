@@ -5,7 +5,7 @@ metrics.py         the metrics; gossip_metrics.py, dns_metrics.py, container_met
                    export_metrics.py: those of gossip, of names, of what containers use, of requests to the domains of
                    apps, and of what other systems get
 part_metrics.py    the metrics of parts that fail
-copy_metrics.py    the lag of this node's copies of volumes
+mirror_metrics.py  the lag of this node's copies of volumes
 address_metrics.py the floating addresses that this node holds
 loop_lag.py        how long single steps hold the event loop
 service_manager.py tells systemd how far the daemon is

@@ -11,7 +11,7 @@ from consensus.commands import DeleteApp, DeployApp, PlaceTasks, RemoveTasks
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.outcomes import Deployed, Refusal, conflict
-from consensus.queries.namespaces import WORKLOADS, map_homes
+from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from hivemind.orchestrator import global_apps, placement, replicas
@@ -73,7 +73,7 @@ def dry_run(
 
 def _make_way(draft: Draft, spec: AppSpec) -> None:
     """Takes away the app that has the name of `spec`, with all that it occupies. Its volumes keep their places."""
-    name = find_or_make_key(map_homes(draft.state, *WORKLOADS), spec.namespace, spec.name)
+    name = find_or_make_key(map_namespaces(draft.state, *WORKLOADS), spec.namespace, spec.name)
     if name in draft.state.apps:
         apply_command(draft, DeleteApp(name))
         for task in draft.state.list_app_tasks(name):

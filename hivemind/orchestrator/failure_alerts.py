@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
+from consensus.model.copy_record import live_id
 from consensus.model.namespace import in_command
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
-from consensus.model.volume_copy import live_id
+from consensus.queries.copy_records import is_away, list_full_volumes
 from consensus.queries.drain import omit_waiting_successors
-from consensus.queries.volume_copies import is_away, list_full_volumes
 from consensus.queries.volume_groups import list_unwatched_copies
 from consensus.store import lookups
 from consensus.store.state import State

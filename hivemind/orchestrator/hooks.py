@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.commands import ForgetRuns
 from consensus.model.deployment import Deployment, Move
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 from consensus.store.state import State
 
 KEPT = 5
@@ -24,7 +24,7 @@ def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -
     if run_id is None:
         return Move.HOOK, f"the {name} hook runs"
     run = state.runs.get(run_id)
-    if run is None or run.status is RunStatus.SUCCEEDED:
+    if run is None or run.status is JobRunStatus.SUCCEEDED:
         return then
     if not run.status.finished:
         return None

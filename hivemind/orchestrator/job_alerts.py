@@ -8,7 +8,7 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.job import Job
 from consensus.model.namespace import short
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.model.task import Task, TaskState
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
@@ -26,7 +26,7 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
     It must be planned with the same state as the forgetting of runs, and be proposed before it.
     """
     run = _find_deciding_run(state, job)
-    has_succeeded = run is not None and run.status is RunStatus.SUCCEEDED
+    has_succeeded = run is not None and run.status is JobRunStatus.SUCCEEDED
     # A job without any run may have taken the name of a deleted one.
     if job.spec.schedule is None or job.next_number == 1 or has_succeeded:
         yield from match_alert(state, _KIND, job.name, None, wall_s)
@@ -56,14 +56,14 @@ def _find_deciding_run(state: State, job: Job) -> Run | None:
     for expected, run in zip(range(job.next_number - 1, 0, -1), reversed(state.list_runs(job.name)), strict=False):
         if run.number != expected:
             return None
-        if run.status in (RunStatus.SUCCEEDED, RunStatus.FAILED) or run.failures >= _FAILS_FROM:
+        if run.status in (JobRunStatus.SUCCEEDED, JobRunStatus.FAILED) or run.failures >= _FAILS_FROM:
             return run
     return None
 
 
 def _describe(job: Job, run: Run) -> str:
     name, namespace = short(job.name), job.spec.namespace
-    outcome = "failed" if run.status is RunStatus.FAILED else f"has failed {run.failures} times"
+    outcome = "failed" if run.status is JobRunStatus.FAILED else f"has failed {run.failures} times"
     return (
         f"run {run.number} of job {job.name} {outcome}: {run.message};"
         f" `hivemind job logs {name} {run.id} -n {namespace}` shows its output,"

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from consensus.commands import ForgetRuns, RaiseAlert, ResolveAlert, ScheduleRun
 from consensus.model.job import Job
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.store.state import State
 from hivemind.orchestrator import job_alerts
@@ -44,8 +44,8 @@ def _due(job: Job, wall_s: float) -> float | None:
 
 
 def _beyond_history(job: Job, runs: list[Run]) -> list[Run]:
-    good = [run for run in runs if run.status is RunStatus.SUCCEEDED]
-    bad = [run for run in runs if run.status.finished and run.status is not RunStatus.SUCCEEDED]
+    good = [run for run in runs if run.status is JobRunStatus.SUCCEEDED]
+    bad = [run for run in runs if run.status.finished and run.status is not JobRunStatus.SUCCEEDED]
     kept = job.spec.history
     return [*good[: max(0, len(good) - kept.succeeded)], *bad[: max(0, len(bad) - kept.failed)]]
 

@@ -18,7 +18,7 @@ from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.quantity import duration_s
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.pipeline_turns import Turns
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -145,7 +145,7 @@ def _deployed(state: State, run: PipelineRun, wall_s: float, watch_s: float) -> 
             return _end(run), _NEVER
         reason = deployment.message or "no reason is known"
         return _end(run, f"deploy: deployment {deployment.id} is {deployment.status}: {reason}"), _NEVER
-    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
     if app is None:
         return _end(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
     return _serving(state, run, app, _deadline_s(pipeline, app), wall_s, watch_s)

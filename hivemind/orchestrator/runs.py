@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import AttemptRun, EndRun, RemoveTasks
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.store.state import State
 
 Command = AttemptRun | EndRun | RemoveTasks
@@ -23,8 +23,8 @@ def plan(state: State, owners: Iterable[str], wall_s: float) -> list[Command]:
 
 def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
     if wall_s >= run.ends_by_s:
-        return [EndRun(run.id, RunStatus.FAILED, f"it was not done within {run.policy.timeout_s:g} s")]
-    active = [task for task in state.list_run_tasks(run) if not task.ended]
+        return [EndRun(run.id, JobRunStatus.FAILED, f"it was not done within {run.policy.timeout_s:g} s")]
+    active = [task for task in state.list_run_tasks(run) if not task.is_ended_attempt]
     # An attempt on a draining node is stopped. When it has ended, the next one starts on another node.
     evicted = [task.id for task in active if task.wanted and state.is_outdated(task)]
     commands: list[Command] = [RemoveTasks(evicted)] if evicted else []
@@ -55,6 +55,8 @@ def due_s(state: State, owner: str) -> float:
     for run in state.list_runs(owner):
         if not run.status.finished:
             instants.append(run.ends_by_s)
-            if _slots_to_start(state, run, {task.slot for task in state.list_run_tasks(run) if not task.ended}):
+            if _slots_to_start(
+                state, run, {task.slot for task in state.list_run_tasks(run) if not task.is_ended_attempt}
+            ):
                 instants.append(run.retry_at_s)
     return min(instants)

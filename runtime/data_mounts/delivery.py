@@ -179,7 +179,7 @@ class DataDelivery:
     ) -> bool:
         """Returns whether something is left to do that no change of the cluster's state will tell."""
         task = state.tasks.get(task_id)
-        if task is None or task.node_id != node_id or task.ended:
+        if task is None or task.node_id != node_id or task.is_ended_attempt:
             ids = [_id(task_id, folder.name) for folder in (self._folder.path / task_id).glob("*")]
             if any(found is not None and found.status == "running" for found in map(container, ids)):
                 return True

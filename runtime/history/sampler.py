@@ -15,7 +15,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.task import Task
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -234,7 +234,7 @@ def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> Reques
                 answers, errors = total.count - known.count, total.answers[-1] - known.answers[-1]
                 yield key, [each / passed_s for each in (answers, errors, total.response_s - known.response_s)]
 
-    homes_of_apps, tasks = map_homes(state, "apps"), state.tasks
+    homes_of_apps, tasks = map_namespaces(state, "apps"), state.tasks
     return RequestSamples(
         {
             Owner(find_or_make_key(homes_of_apps, namespace, name), namespace): sample

@@ -35,7 +35,7 @@ def needs_of(state: State, node_id: str) -> Needs:
     specs: list[AppSpec | JobSpec] = [state.resolve_spec(task) for task in state.list_node_tasks(node_id)]
     for group in state.volume_groups.values():
         if node_id in group.mirror_ids:
-            specs += [state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.ended]
+            specs += [state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.is_ended_attempt]
     specs += [job.spec for job in state.jobs.values()]
     now = {(image, spec.namespace) for spec in specs for image in images_of(spec)}
     held = (state.find_held_image(image, namespace) for image, namespace in now)

@@ -148,7 +148,7 @@ class PolicyCheck:
         if (source := self._by_address.get(client)) is not None:
             sources = [source]
         elif _is_link_local(client):
-            sources = [task for task in state.list_node_tasks(self._node_id) if not task.ended]
+            sources = [task for task in state.list_node_tasks(self._node_id) if not task.is_ended_attempt]
         else:
             sources = self._list_starting(state, client)
         isolations = (state.find_isolation(state.resolve_spec(task)) for task in sources)

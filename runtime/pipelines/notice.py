@@ -14,21 +14,21 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import Commit, PipelineRun, RunState
+from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 
 _LONGEST_DESCRIPTION = 140
 """GitHub accepts no longer ones."""
 _STATES = {
-    RunState.RUNNING: "pending",
-    RunState.SUCCESS: "success",
-    RunState.FAILED: "failure",
-    RunState.CANCELED: "error",
+    PipelineRunStatus.RUNNING: "pending",
+    PipelineRunStatus.SUCCESS: "success",
+    PipelineRunStatus.FAILED: "failure",
+    PipelineRunStatus.CANCELED: "error",
 }
 _GITLAB_STATES = {
-    RunState.RUNNING: "running",
-    RunState.SUCCESS: "success",
-    RunState.FAILED: "failed",
-    RunState.CANCELED: "canceled",
+    PipelineRunStatus.RUNNING: "running",
+    PipelineRunStatus.SUCCESS: "success",
+    PipelineRunStatus.FAILED: "failed",
+    PipelineRunStatus.CANCELED: "canceled",
 }
 
 
@@ -94,7 +94,7 @@ def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: Com
         headers |= {"Accept": "application/vnd.github+json", "X-GitHub-Api-Version": "2022-11-28"}
     else:
         headers = {"Authorization": f"token {token}"}
-    if preview is not None and run.status is RunState.SUCCESS:
+    if preview is not None and run.status is PipelineRunStatus.SUCCESS:
         body["target_url"] = preview.url
     url = target.url(pipeline.spec.repository_url, commit)
     return Notice("status_config", url, headers, json.dumps(body).encode(), target.type)
@@ -104,7 +104,7 @@ def _description(run: PipelineRun) -> str:
     text = run.message.partition("\n")[0]
     if not text:
         text = f"run {run.number}"
-        if run.status is RunState.CANCELED:
+        if run.status is PipelineRunStatus.CANCELED:
             text += " was canceled"
         elif run.ended_at_s is not None:
             text += f" took {run.ended_at_s - run.created_at_s:.0f} s"

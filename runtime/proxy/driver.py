@@ -42,7 +42,7 @@ from runtime.proxy.live import LiveServers, has_relays
 from runtime.proxy.login import NO_LOGINS
 from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.old_workers import OldWorkers
-from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetTable, api_target
+from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetChanges, TargetTable, api_target
 from runtime.proxy.ports import addresses_of, check_free, check_shareable
 from runtime.proxy.refusals import choose_reasons, describe_reasons, find_refused
 from runtime.proxy.relays import Handler, Relays
@@ -224,12 +224,13 @@ class ProxyDriver:
             self._waiting = trio.CancelScope()
             if self._wants_reload:
                 self._wants_reload, self._serving, self._again_at_s = False, None, -math.inf
-            changed = await self._find_changes(state)
-            if changed != [] or trio.current_time() >= self._again_at_s:
+            changes = await self._find_changes(state)
+            if not changes.is_empty or trio.current_time() >= self._again_at_s:
                 async with self._updating:
                     if self._is_removed:
                         return
-                    if not changed or not await self._change_servers(changed):
+                    is_small = bool(changes.targets) and not changes.needs_full_update
+                    if not (is_small and await self._change_servers(changes.targets)):
                         await self._update(state, nursery)
             self._haproxy.limit_messages()
             self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
@@ -261,15 +262,15 @@ class ProxyDriver:
             log.warning("proxy_silent", reason=str(error))
             return True
 
-    async def _find_changes(self, state: State) -> list[RouteTarget] | None:
-        """Return the targets whose replicas have changed since the last call; None if more of the configuration may."""
+    async def _find_changes(self, state: State) -> TargetChanges:
+        """Return what may have changed in the configuration since the last call."""
         before, self._seen = self._seen, state
         touched, self._touched_apps = self._touched_apps, set()
         apps = self._table.affected(state, touched)
         if len(apps) <= _APPS_AT_ONCE:
-            targets = self._table.update(state, apps)
+            changes = self._table.update(state, apps)
         else:
-            targets = await trio.to_thread.run_sync(self._table.update, state, apps)
+            changes = await trio.to_thread.run_sync(self._table.update, state, apps)
 
         def differ(*tables: str) -> bool:
             return any(getattr(before, table) is not getattr(state, table) for table in tables)
@@ -279,11 +280,11 @@ class ProxyDriver:
             overlay, self._overlay = self._overlay, self._local_overlay(state, self._node.node_id)
             changed |= overlay != self._overlay
         # Policies name other containers, whose addresses may differ.
-        changed |= bool(state.network_policies) and (bool(targets) or differ("tasks"))
+        changed |= bool(state.network_policies) and (bool(changes.targets) or differ("tasks"))
         changed |= self._has_logins and differ(*_LOGIN_INPUTS)
         if self._secret_names:
             changed |= not self._secret_names.isdisjoint(map(short, state.secrets.diff(before.secrets)))
-        return None if changed else targets
+        return replace(changes, needs_full_update=True) if changed else changes
 
     async def _change_servers(self, targets: Sequence[RouteTarget]) -> bool:
         """Change the servers of `targets` without a look at the other routes. False if that takes a whole update.

@@ -158,6 +158,17 @@ def differ_in_servers_only(before: Sequence[RouteTarget], after: Sequence[RouteT
     return [replace(each, replicas=()) for each in before] == [replace(each, replicas=()) for each in after]
 
 
+class TargetChanges(Struct, frozen=True):
+    """What has changed. `targets` differ only in their replicas; anything else needs a full update of the proxy."""
+
+    targets: list[RouteTarget]
+    needs_full_update: bool
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.targets or self.needs_full_update)
+
+
 class TargetTable:
     """All targets, by app."""
 
@@ -187,9 +198,9 @@ class TargetTable:
             return apps | self._verified
         return apps | {name for name in self._verified if _asks_any(self._by_app[name], apps)}
 
-    def update(self, state: State, apps: Iterable[str]) -> list[RouteTarget] | None:
-        """Make the targets of `apps` anew. Returns those of apps with other replicas; None if anything else differs."""
-        changed: list[RouteTarget] | None = []
+    def update(self, state: State, apps: Iterable[str]) -> TargetChanges:
+        """Make the targets of `apps` anew, and return what differs."""
+        changed, needs_full_update = list[RouteTarget](), False
         for name in apps:
             app = state.apps.get(name)
             targets: tuple[RouteTarget, ...] = ()
@@ -200,10 +211,10 @@ class TargetTable:
                     targets = app_targets(state, app)
             if targets == self._by_app.get(name, ()):
                 continue
-            if changed is not None and differ_in_servers_only(self._by_app.get(name, ()), targets):
+            if differ_in_servers_only(self._by_app.get(name, ()), targets):
                 changed += targets
             else:
-                changed = None
+                needs_full_update = True
             self._verified.discard(name)
             if any(target.verifier is not None for target in targets):
                 self._verified.add(name)
@@ -211,4 +222,4 @@ class TargetTable:
                 self._by_app[name] = targets
             else:
                 del self._by_app[name]
-        return changed
+        return TargetChanges(changed, needs_full_update)

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 
 from consensus.model.app_spec import VirtualService
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -31,7 +31,7 @@ def make_service_links(state: State, namespace: str) -> dict[str, str]:
             services |= {service.name: service for service in spec.virtual_services if not service.headless}
     variables: dict[str, str] = {}
     for name in sorted(services):
-        row = state.services.get(find_or_make_key(map_homes(state, "services"), namespace, name))
+        row = state.services.get(find_or_make_key(map_namespaces(state, "services"), namespace, name))
         variables.update(_list_variables(services[name], row.virtual_ip if row and row.virtual_ip else name))
     return variables
 

@@ -26,7 +26,7 @@ from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsWriter, sentence
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine

@@ -16,9 +16,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import ReportCopies
+from consensus.model.copy_record import CopyName, CopySize, FoundCopy, copy_id, is_pooled
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id, is_pooled
-from consensus.queries.volume_copies import find_live_copy, records_copies
+from consensus.queries.copy_records import find_live_copy, records_copies
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State

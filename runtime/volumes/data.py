@@ -18,8 +18,8 @@ from typing import IO, cast
 import structlog
 import trio
 
-from consensus.model.volume_copy import is_pooled
-from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.model.copy_record import is_pooled
+from consensus.queries.copy_records import describe_missing, find_live_copy, records_copies
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError

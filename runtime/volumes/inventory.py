@@ -7,10 +7,10 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from consensus.commands import ClaimCopy
+from consensus.model.copy_record import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
-from consensus.queries.volume_copies import find_live_copy, is_member
+from consensus.queries.copy_records import find_live_copy, is_member
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime import labels

@@ -17,10 +17,10 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import CancelHandover, FinishHandover, StopForHandover
+from consensus.model.copy_record import copy_id, is_pooled, unique_name
 from consensus.model.namespace import short
-from consensus.model.volume_copy import copy_id, is_pooled, unique_name
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import list_placed_users
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
+from consensus.model.copy_record import CopyName, LiveCopy, is_pooled, legacy_name, unique_name
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, LiveCopy, is_pooled, legacy_name, unique_name
-from consensus.queries.volume_copies import describe_missing, find_live_copy, records_copies
+from consensus.queries.copy_records import describe_missing, find_live_copy, records_copies
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State

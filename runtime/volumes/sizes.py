@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.model.volume_copy import CopySize
+from consensus.model.copy_record import CopySize
 from runtime.volumes.archive import contents
 
 

@@ -12,10 +12,10 @@ import structlog
 import trio
 
 from consensus.commands import RecordUpdateSnapshot
+from consensus.model.copy_record import is_pooled, unique_name
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import short
 from consensus.model.update_snapshot import UpdateSnapshot
-from consensus.model.volume_copy import is_pooled, unique_name
 from consensus.queries.update_snapshots import (
     find_due_snapshot,
     get_snapshot_limit,

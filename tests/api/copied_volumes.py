@@ -7,10 +7,10 @@ from typing import Any
 from consensus import commands
 from consensus.commands.volume_group import GroupPlan
 from consensus.log.features import LEVEL
+from consensus.model.copy_record import CopyName, unique_name
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, unique_name
-from consensus.model.volume_group import PoolReport, Promotion, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import Promotion, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.api.conftest import NOW_S, World
@@ -22,7 +22,7 @@ class CopyWorld(World):
         for number in range(1, nodes + 1):
             if number > 1:
                 await self.add_node(f"node-{number}")
-            await self.do(commands.ReportPool(PoolReport(node_id=f"node-{number}", kind="file")))
+            await self.do(commands.ReportPool(StoragePoolReport(node_id=f"node-{number}", kind="file")))
         return self
 
     async def do(self, command: Any) -> None:

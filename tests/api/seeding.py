@@ -11,12 +11,12 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.config_file import ConfigFile
+from consensus.model.copy_record import CopyName, FoundCopy, copy_id
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, FoundCopy, copy_id
 from tests.api.conftest import NOW_S
 from tests.hivemind.certificates.making import made
 

@@ -10,8 +10,8 @@ import yaml
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import load
 from consensus import commands
-from consensus.model.volume_copy import is_pooled
-from consensus.model.volume_group import PoolReport
+from consensus.model.copy_record import is_pooled
+from consensus.model.volume_group import StoragePoolReport
 from consensus.queries.volume_groups import find_policy
 from hivemind.orchestrator import placement, replicas
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -182,7 +182,7 @@ async def test_a_class_that_would_give_no_copies_is_refused(admin, text, expecte
 
 
 async def test_later_replicas_get_the_copies_of_their_template_on_nodes_with_a_pool(admin, world):
-    await world.do(commands.ReportPool(PoolReport(node_id="node-3", problem="no btrfs")))
+    await world.do(commands.ReportPool(StoragePoolReport(node_id="node-3", problem="no btrfs")))
     await apply(admin, SET % "hivemind-2-copies")
     await place(world)
     await world.do(commands.ScaleApp("db", 3))

@@ -44,7 +44,7 @@ def list_states(seed):
 
 def count_all(state, reach):
     tasks = [task for task in state.tasks.values() if reach.holds(find_namespace(state, "tasks", task.id))]
-    wanted = omit_waiting_successors(state, [task for task in tasks if task.wanted and not task.ended])
+    wanted = omit_waiting_successors(state, [task for task in tasks if task.wanted and not task.is_ended_attempt])
     bad = [task for task in wanted if out_of_sight(state, task) or _is_unhealthy(task)]
     working = [task for task in wanted if task.serving and task not in bad]
     counts = Counter(containers=len(wanted), unhealthy=len(bad))
@@ -75,7 +75,7 @@ def test_views_equal_scans_after_any_states(seed):
             assert list(keys) == [task.id for task in tasks if reach.holds(find_namespace(state, "tasks", task.id))]
             returned.append((keys, list(keys)))
         for volume in state.volumes:
-            mounts = ((task, state.resolve_spec(task).all_volumes) for task in tasks if not task.ended)
+            mounts = ((task, state.resolve_spec(task).all_volumes) for task in tasks if not task.is_ended_attempt)
             users = [task.id for task, own in mounts if any(mount.name == volume for mount in own)]
             assert sorted(users_by_volume(state).get(volume, [])) == sorted(users)
     assert all(list(keys) == copy for keys, copy in returned), "a request may still read an earlier list"

@@ -48,7 +48,9 @@ class Chart:
         """Waits until the job runs, and ends it."""
         fsm = self.world.fsm
         with trio.fail_after(5):
-            while not (tasks := [each for each in fsm.state.list_app_tasks(job) if each.wanted and not each.ended]):
+            while not (
+                tasks := [each for each in fsm.state.list_app_tasks(job) if each.wanted and not each.is_ended_attempt]
+            ):
                 await fsm.watch.wait_past(fsm.watch.index)
         placement = commands.Placement(tasks[0].id, "node-1")
         await self.world.propose(commands.PlaceTasks(placements=[placement]))

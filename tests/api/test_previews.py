@@ -13,7 +13,7 @@ from api.formats.pull_request_hooks import parse_pull_request
 from consensus import commands
 from consensus.log.features import LEVEL
 from consensus.model.commit_status import CommitStatus
-from consensus.model.pipeline_run import RunState
+from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import REMEMBERED_S, name_preview
 from consensus.outcomes import Refusal
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -192,7 +192,7 @@ async def test_the_status_of_the_commit_links_to_the_preview(shop):
     run_id = (await shop.send(github()))["run_id"]
     run = shop.state.pipeline_runs[run_id]
     pipeline, target = shop.state.pipelines[run.pipeline], CommitStatus(type="gitea")
-    body = json.loads(commit_status(pipeline, replace(run, status=RunState.SUCCESS), A, target, "token").body)
+    body = json.loads(commit_status(pipeline, replace(run, status=PipelineRunStatus.SUCCESS), A, target, "token").body)
     assert (body["context"], body["target_url"]) == ("hivemind/shop/preview", "https://shop-pr-7.preview.example.com")
 
 
@@ -352,7 +352,7 @@ async def test_previews_leave_room_for_the_runs_of_production(shop, world):
     async def assign():
         for command in pipelines.plan(shop.state, world.clock())[0]:
             await world.propose(command)
-        return [run.namespace for run in shop.state.pipeline_runs.values() if run.status is RunState.RUNNING]
+        return [run.namespace for run in shop.state.pipeline_runs.values() if run.status is PipelineRunStatus.RUNNING]
 
     await assign()
     assert await assign()

@@ -13,7 +13,7 @@ import pytest
 
 from consensus import commands
 from consensus.model.pipeline import Pipeline, PipelineSpec
-from consensus.model.pipeline_run import Commit, RunState
+from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.pipeline_trigger import PipelineTriggers
 from runtime.container_access import NodeUnreachable
 from runtime.pipelines.poller import POLL_ONCE
@@ -98,8 +98,8 @@ async def test_a_newer_push_replaces_the_run_that_waits(world: Any, admin: Any) 
     for commit in (FIRST, SECOND):
         assert (await _post(world, path, json.dumps(_payload(commit)).encode(), x_gitlab_token=secret))[0] == 202
     old, new = sorted(world.fsm.state.pipeline_runs.values(), key=lambda run: run.number)
-    assert (old.status, old.message) == (RunState.CANCELED, f"a newer commit was pushed: {SECOND}")
-    assert new.status is RunState.PENDING
+    assert (old.status, old.message) == (PipelineRunStatus.CANCELED, f"a newer commit was pushed: {SECOND}")
+    assert new.status is PipelineRunStatus.PENDING
 
 
 @pytest.mark.parametrize(
@@ -224,7 +224,7 @@ async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> Non
         payload = {**_payload(SECOND, f"refs/tags/{tag}"), "commits": [], "head_commit": commit}
         assert (await _post(world, path, json.dumps(payload).encode(), x_gitlab_token=secret))[0] == 202
     runs = sorted(world.fsm.state.pipeline_runs.values(), key=lambda run: run.number)
-    assert [run.status for run in runs] == [RunState.PENDING] * 2
+    assert [run.status for run in runs] == [PipelineRunStatus.PENDING] * 2
     assert [run.commit for run in runs] == [Commit(FIRST, "Release", "Ann", tag=tag) for tag in ("v1", "v2")]
 
 

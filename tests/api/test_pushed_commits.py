@@ -10,7 +10,7 @@ import pytest
 from consensus import commands as c
 from consensus.apply.pipeline_run import runs_of
 from consensus.log.features import LEVEL
-from consensus.model.pipeline_run import CLONE, Commit, RunState
+from consensus.model.pipeline_run import CLONE, Commit, PipelineRunStatus
 from runtime.pipelines import execution
 from runtime.pipelines.git_urls import CheckoutFailed
 from tests.api.conftest import Client
@@ -123,7 +123,7 @@ async def test_commits_of_an_earlier_owners_choice_do_not_get_the_rights_of_the_
 
     world.clock.now_s += 1
     await admin.send("PUT", "/stacks/shop/source", {"repository_url": URL})
-    assert world.fsm.state.pipeline_runs[waiting.id].status is RunState.CANCELED
+    assert world.fsm.state.pipeline_runs[waiting.id].status is PipelineRunStatus.CANCELED
     await execute(world, "c", failure="deploy: the registry is away")
     own = list_runs(world)[-1]
     # A commit that has succeeded may have other files in the folder that the admin has named.

@@ -8,8 +8,8 @@ import pytest
 
 from consensus import commands
 from consensus.log.features import LEVEL
+from consensus.model.copy_record import CopyName, CopySize, FoundCopy, copy_id
 from consensus.model.node import NodeStatus
-from consensus.model.volume_copy import CopyName, CopySize, FoundCopy, copy_id
 from tests.api.conftest import World
 from tests.api.test_routes_volume_data import put
 from tests.api.test_scopes import scoped

@@ -14,9 +14,9 @@ from consensus import commands
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupSpec, Dump, S3Target
 from consensus.model.volume import Volume
-from consensus.model.volume_group import PoolReport
+from consensus.model.volume_group import StoragePoolReport
+from consensus.queries.copy_records import describe_missing
 from consensus.queries.stranded import describe_stranded
-from consensus.queries.volume_copies import describe_missing
 from hivemind.orchestrator.alerts import raise_alert
 from hivemind.recovery.lacks import list_lost_with_nodes
 from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
@@ -171,7 +171,7 @@ async def test_too_few_nodes_are_counted_only_for_those_who_may_read_nodes() -> 
     pools, fence = answer["warnings"]
     assert (status, "only 2 nodes can have" in pools, "fewer than 3 nodes" in fence) == (201, True, True)
     await world.fill("shop/old")
-    await world.do(commands.ReportPool(PoolReport(node_id="node-1", problem="kernel 4.4 has no btrfs")))
+    await world.do(commands.ReportPool(StoragePoolReport(node_id="node-1", problem="kernel 4.4 has no btrfs")))
     assert "kernel 4.4" in await patch(admin, "old", pooled=True)
     hidden = await patch(nora, "old", pooled=True) + await patch(nora, "data", copies=3)
     assert ("node-1 cannot have" in hidden, "too few nodes" in hidden) == (True, True)

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from consensus import commands
-from consensus.model.volume_copy import unique_name
-from consensus.model.volume_group import PoolReport
+from consensus.model.copy_record import unique_name
+from consensus.model.volume_group import StoragePoolReport
 from tests.api.copied_volumes import CopyWorld, mount
 
 
@@ -98,7 +98,7 @@ async def test_the_refusal_names_the_volumes_that_must_go_into_the_pool(admin, w
 
 
 async def test_an_unused_volume_reaches_a_node_without_a_pool_unless_it_has_copies(admin, world):
-    await world.do(commands.ReportPool(PoolReport(node_id="node-3", problem="no btrfs")))
+    await world.do(commands.ReportPool(StoragePoolReport(node_id="node-3", problem="no btrfs")))
     await world.fill("plain", pooled=True)
     world.volumes.held["node-1", "plain"] = b"rows"
     await world.copy("data")

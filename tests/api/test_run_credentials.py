@@ -11,7 +11,7 @@ import msgspec
 import pytest
 import trio
 
-from api.admission.runs import _REQUESTS
+from api.admission.pipeline_runs import _REQUESTS
 from api.auth import run_tokens
 from api.auth.access import Access
 from api.catalog import all_routes

@@ -15,6 +15,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget, S3Target
 from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrder, IssuedCertificate
 from consensus.model.config_file import ConfigFile
+from consensus.model.copy_record import CopyName, FoundCopy, copy_id
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, Move
 from consensus.model.hook import Hook, Hooks
@@ -26,10 +27,10 @@ from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
-from consensus.model.pipeline_run import BuiltImage, Commit, RunState
+from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.preview import PreviewSettings, PullRequest
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
 from consensus.model.ssh import PinnedHostKey
@@ -46,7 +47,6 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, FoundCopy, copy_id
 from consensus.store.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 
@@ -382,7 +382,7 @@ _SELDOM: list[_Maker] = [
     ),
     lambda rng, state: c.EndPipelineRun(_some_pipeline_run(rng, state), rng.randint(1, 2), rng.choice(["", "no"])),
     lambda rng, state: c.EndPipelineNotice(
-        min(state.pipeline_notices, default="none"), rng.choice([RunState.RUNNING, RunState.FAILED])
+        min(state.pipeline_notices, default="none"), rng.choice([PipelineRunStatus.RUNNING, PipelineRunStatus.FAILED])
     ),
     lambda rng, state: c.CancelPipelineRun(_some_pipeline_run(rng, state)),
     lambda rng, state: c.RerunPipeline(_some_pipeline_run(rng, state)),
@@ -463,7 +463,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.DeleteJob(rng.choice(_JOBS)),
     lambda rng, _: c.ScheduleRun(rng.choice(_JOBS), rng.uniform(1000, 1200), rng.choice(["", "", "late"])),
     lambda rng, state: c.AttemptRun(_some_run(rng, state), [rng.randint(0, 4)]),
-    lambda rng, state: c.EndRun(_some_run(rng, state), rng.choice([RunStatus.FAILED, RunStatus.STOPPED]), "m"),
+    lambda rng, state: c.EndRun(_some_run(rng, state), rng.choice([JobRunStatus.FAILED, JobRunStatus.STOPPED]), "m"),
     lambda rng, state: c.ForgetRuns([_some_run(rng, state)]),
     lambda rng, _: c.CreateVolume(Volume(name=rng.choice(_VOLUMES), created_at_s=1.0)),
     lambda rng, _: c.CreateService(name=rng.choice(_SERVICES), **_service(rng).given()),

@@ -32,6 +32,13 @@ _LEAVES: Mapping[Any, list[Any]] = {
     types.NoneType: [None],
     Any: [None, "a", {"a": [1]}],
 }
+RENAMED = {
+    "consensus.model.volume_copy": "consensus.model.copy_record",
+    "PoolReport": "StoragePoolReport",
+    "RunState": "PipelineRunStatus",
+    "RunStatus": "JobRunStatus",
+}
+"""Today's names of the last release's modules and types."""
 list_fields = cache(msgspec.structs.fields)
 
 
@@ -97,7 +104,8 @@ def make_twins(kind: Any, rng: random.Random) -> tuple[Any, Any]:
 
 
 def find_todays(kind: type) -> Any:
-    return getattr(import_module(kind.__module__), kind.__name__)
+    module, name = (RENAMED.get(each, each) for each in (kind.__module__, kind.__name__))
+    return getattr(import_module(module), name)
 
 
 @given(seed=st.integers(0, 2**32))

@@ -33,7 +33,7 @@ HIGHER_LEVEL = {"consensus/log/features.py": "\nLEVEL += 1\n"}
 
 def break_on(machine: Machine, fault: str = 'raise RuntimeError("this version is broken")') -> dict[str, str]:
     """Return the change by which a daemon runs the statement `fault` at its start, but only on `machine`."""
-    return {"hivemind/node/run.py": f"\nif os.uname().nodename == {machine.name!r}:\n    {fault}\n"}
+    return {"hivemind/node/process.py": f"\nif os.uname().nodename == {machine.name!r}:\n    {fault}\n"}
 
 
 def pack_checkout(folder: Path) -> Path:

@@ -111,7 +111,7 @@ finally:
 """
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
     modules = set(ended.stdout.split())
-    assert "hivemind.node.run" in modules, ended.stderr
+    assert "hivemind.node.process" in modules, ended.stderr
     assert not modules & {
         *("asyncio", "botocore", "flask", "gotpl", "graphql", "jinja2", "jsonschema", "markdown_it", "pdb"),
         *("dns.resolver", "pygments", "quart", "rich"),

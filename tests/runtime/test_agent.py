@@ -20,12 +20,12 @@ from consensus.commands import (
     StartNode,
 )
 from consensus.model.app_spec import AppSpec
+from consensus.model.copy_record import legacy_name
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.restart import RestartPolicy
 from consensus.model.task import Health, TaskState
-from consensus.model.volume_copy import legacy_name
 from runtime import labels
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig

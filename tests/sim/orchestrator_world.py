@@ -190,13 +190,18 @@ class Machinery:
         state = self.world.fsm.state
         share = {task.id: task for task in state.list_node_tasks(self.id)}
         for task in share.values():
-            if task.wanted and not task.ended and task.id not in self.containers and task.id not in self._busy:
+            if (
+                task.wanted
+                and not task.is_ended_attempt
+                and task.id not in self.containers
+                and task.id not in self._busy
+            ):
                 if task.run and task.status.state is TaskState.RUNNING:
                     # The attempt ended with the machine, and does not start again.
                     self.containers[task.id] = replace(task.status, state=TaskState.FAILED, health=Health.UNKNOWN)
                 else:
                     nursery.start_soon(self._start, task.id)
-            never_began = task.desired_state is DesiredState.STOPPED and not task.ended
+            never_began = task.desired_state is DesiredState.STOPPED and not task.is_ended_attempt
             if never_began and task.id not in self.containers and task.id not in self._busy:
                 self.containers[task.id] = replace(task.status, state=TaskState.STOPPED)
         for task_id in list(self.containers):
@@ -376,8 +381,8 @@ class World:
         """The differences between the actual and the wanted state."""
         state, wrong = self.fsm.state, []
         real = {(node.id, task_id) for node in self.nodes.values() for task_id in node.containers}
-        kept = {(task.node_id, task.id) for task in state.tasks.values() if task.ended}
-        wanted = {(task.node_id, task.id) for task in state.tasks.values() if task.wanted and not task.ended}
+        kept = {(task.node_id, task.id) for task in state.tasks.values() if task.is_ended_attempt}
+        wanted = {(task.node_id, task.id) for task in state.tasks.values() if task.wanted and not task.is_ended_attempt}
         wrong += [f"{task_id} runs on {node_id}, unwanted" for node_id, task_id in sorted(real - wanted - kept)]
         wrong += [f"{task_id} does not run on {node_id}" for node_id, task_id in sorted(wanted - real, key=str)]
         for app in state.apps.values():
@@ -414,7 +419,7 @@ class World:
         """The nodes on which tasks request more resources than overcommitment allows."""
         state, wrong = self.fsm.state, []
         for node in state.nodes.values():
-            specs = [state.resolve_spec(task) for task in state.list_node_tasks(node.id) if not task.ended]
+            specs = [state.resolve_spec(task) for task in state.list_node_tasks(node.id) if not task.is_ended_attempt]
             cpu = sum(spec.resources.cpu for spec in specs)
             memory = sum(spec.resources.memory_bytes for spec in specs)
             if cpu > node.facts.cpu_cores * 1.5 + 1e-6 or memory > node.facts.memory_bytes * 1.2:

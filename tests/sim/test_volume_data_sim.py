@@ -21,7 +21,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.backup import Retention
 from consensus.model.namespace import short
-from consensus.queries.volume_copies import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_away
 from runtime.volumes import cleaner
 from runtime.volumes.backups.names import backup_name, backups_of, expired
 from runtime.volumes.results import VolumeError, VolumeNotHere

@@ -120,7 +120,7 @@ def _perform(argv: list[str]) -> None:
 
 
 _IMPORTED = (
-    "hivemind.node.run",
+    "hivemind.node.process",
     "hivemind.client.client",
     "hivemind.client.plain",
     "hivemind.cli.main",

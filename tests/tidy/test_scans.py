@@ -19,7 +19,7 @@ ABOUT_ALL = {
     "consensus/apply/certificate.py:end_pauses": "new settings of domains concern all certificates",
     "consensus/apply/cluster.py:rotate_member_key": "forgets the data keys that no secret uses",
     "consensus/apply/encryption.py:_requirement": "any network policy may require the overlay's encryption",
-    "consensus/apply/volume_copy.py:forget_cluster": "runs once, when a backup is restored",
+    "consensus/apply/copy_record.py:forget_cluster": "runs once, when a backup is restored",
     "consensus/queries/certificates.py:list_used_keys": "for the leader's plans, which decide when to ask",
     "consensus/queries/certificates.py:map_wanted_domains": "likewise",
     "consensus/queries/isolation_needs.py:find_unguarded": "runs once, in an upgrade",

@@ -35,7 +35,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.domains import get_domain_ports, has_domains
 from consensus.queries.endings import count_replicas_at_start, is_stopped
-from consensus.queries.namespaces import list_touched, map_homes
+from consensus.queries.namespaces import list_touched, map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -107,7 +107,9 @@ def authorise_spec(
         authorise_program(state, author, spec, before, strategy)
         spec = replace(spec, name=before.name)
     else:
-        spec = replace(spec, name=find_or_make_key(map_homes(state, "apps", "jobs"), spec.namespace, short(spec.name)))
+        spec = replace(
+            spec, name=find_or_make_key(map_namespaces(state, "apps", "jobs"), spec.namespace, short(spec.name))
+        )
     # The app's own hooks also run in deployments that nobody asks for, as after a new version of a secret.
     has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
     authorise_engine(state, author, spec, "command", has_hooks=has_hooks)
@@ -235,7 +237,7 @@ def _authorise_previews(author: Author, pipeline: Pipeline) -> None:
 def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
     authorise_values(state, author, pipeline.namespace, pipeline.spec)
     _authorise_previews(author, pipeline)
-    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
         authorise_control(state, author, app.spec, "deployment_config")
 
@@ -254,7 +256,7 @@ def _write_schedule(
 
     A target that stays is checked, too: other fields decide what is written there, and what is deleted.
     """
-    authorise_values(state, author, map_homes(state, "volumes")(command.spec.volume) or "", command.spec)
+    authorise_values(state, author, map_namespaces(state, "volumes")(command.spec.volume) or "", command.spec)
     authorise_schedule(state, author.identity, command.spec)
     known = state.backup_schedules.get(command.spec.name)
     if known is not None and isinstance(command, commands.UpdateBackupSchedule):

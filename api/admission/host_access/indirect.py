@@ -15,7 +15,7 @@ from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.confinement import is_confined
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -57,7 +57,7 @@ def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
     """Return the keys of the app's services whose health checks run a command in its containers."""
     names = {spec.service or spec.name, *spec.aliases, *filter(None, spec.ports_by_service)}
     found = (
-        state.services.get(find_or_make_key(map_homes(state, "services"), spec.namespace, short(name)))
+        state.services.get(find_or_make_key(map_namespaces(state, "services"), spec.namespace, short(name)))
         for name in names
     )
     return {each.name for each in found if each and each.health_check and each.health_check.command}

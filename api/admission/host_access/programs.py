@@ -134,7 +134,11 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
     closed = {node.id: node for node in nodes if not is_open_to_roles(node, namespace)}
     if not closed:
         return
-    tasks = (task for task in state.list_app_tasks(spec.name) if not task.ended) if _is_stored(state, spec) else ()
+    tasks = (
+        (task for task in state.list_app_tasks(spec.name) if not task.is_ended_attempt)
+        if _is_stored(state, spec)
+        else ()
+    )
     used = next((closed[task.node_id] for task in tasks if task.node_id in closed), None)
     # Older leaders do not keep it off these nodes.
     may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)

@@ -9,8 +9,8 @@ from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.tenant import Use, excess
-from consensus.queries.copy_quota import count_tenant_use
-from consensus.queries.namespaces import map_homes
+from consensus.queries.mirror_quota import count_tenant_use
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import count_copies, make_default_policy
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -22,7 +22,7 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
     tenant = state.find_tenant(spec.namespace)
     if tenant is None or tenant.resource_quotas.storage_limit is None or not spec.has_own_volumes:
         return
-    key = find_or_make_key(map_homes(state, "apps"), spec.namespace, short(spec.name))
+    key = find_or_make_key(map_namespaces(state, "apps"), spec.namespace, short(spec.name))
     names = state.find(lookups.APPS_WITH_OWN_VOLUMES, *tenant.namespaces)
     coming = {name: _count_missing(state, state.apps[name].spec) for name in names}
     before, wanted = coming.pop(key, 0), _count_missing(state, spec)
@@ -39,7 +39,7 @@ def _count_missing(state: State, spec: AppSpec) -> int:
     own = state.find(lookups.VOLUMES_BY_STEM, *((spec.namespace, name) for name in names))
     present = sum(1 <= int(key.rpartition("-")[2]) <= spec.most_replicas for key in own)
     # They get the copies of their mounts, the cluster's default, or those of a volume that all replicas mount.
-    homes = map_homes(state, "volumes")
+    homes = map_namespaces(state, "volumes")
     shared = [
         find_or_make_key(homes, spec.namespace, short(each.name)) for each in spec.all_volumes if not each.per_replica
     ]

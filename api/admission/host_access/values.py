@@ -28,7 +28,7 @@ from consensus.model.urls import server_problems
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.domains import get_domain_ports
-from consensus.queries.namespaces import map_homes, resolve_scope
+from consensus.queries.namespaces import map_namespaces, resolve_scope
 from consensus.queries.node_addresses import is_of_node
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -143,7 +143,9 @@ def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
 
 
 def _volume(name: str, scene: Scene) -> Volume | None:
-    return scene.state.volumes.get(find_or_make_key(map_homes(scene.state, "volumes"), scene.namespace, short(name)))
+    return scene.state.volumes.get(
+        find_or_make_key(map_namespaces(scene.state, "volumes"), scene.namespace, short(name))
+    )
 
 
 # -- networks

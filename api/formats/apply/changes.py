@@ -32,7 +32,7 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import find_policy
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
@@ -220,7 +220,7 @@ def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: boo
 
 def _map_present(state: State, table: str, namespace: str, names: Iterable[str], owner: Owner | None) -> dict[str, Any]:
     """Return the apps or jobs of `namespace` that have one of `names` or the label of `owner`, by their bare names."""
-    home = map_homes(state, table)
+    home = map_namespaces(state, table)
     keys = (key for name in names if (key := find_key(home, namespace, name)) is not None)
     owned = [] if owner is None else list_labelled(state, table, namespace, owner.label, owner.name)
     return {short(row.name): row for row in (*owned, *(getattr(state, table)[key] for key in keys))}
@@ -383,7 +383,7 @@ def _has(state: State, row: ConfigFile, content: ComposeContent) -> bool:
 
 
 def _find_key(state: State, table: str, namespace: str, name: str) -> str:
-    return find_or_make_key(map_homes(state, table), namespace, name)
+    return find_or_make_key(map_namespaces(state, table), namespace, name)
 
 
 def _make_operation(method: str, path: str, namespace: str, body: Mapping[str, Any] | None = None) -> Operation:

@@ -34,7 +34,7 @@ from consensus.model.anonymous_volume import downgraded
 from consensus.model.secret import SecretUnavailable
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -166,7 +166,7 @@ async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[
     """Return the secrets that have the wanted value already."""
     same = set()
     for name, content in wanted.secrets.items():
-        row = call.state.secrets.get(find_or_make_key(map_homes(call.state, "secrets"), namespace, name))
+        row = call.state.secrets.get(find_or_make_key(map_namespaces(call.state, "secrets"), namespace, name))
         if row is not None and content.content is not None:
             value = await data_body.read(f"secrets.{name}", content.content, content.encoding)
             if has_value(call, row, value):
@@ -187,7 +187,7 @@ async def _prepare_fields(
     values: set[bytes] = set()
     for name, content in wanted.secrets.items():
         values.add(await data_body.read(f"secrets.{name}", content.content or "", content.encoding))
-        row = state.secrets.get(find_or_make_key(map_homes(state, "secrets"), namespace, name))
+        row = state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), namespace, name))
         if row is None:
             continue
         for version in row.versions:
@@ -214,11 +214,11 @@ async def delete(
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
     planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]
     planned = list(dict.fromkeys(planned))
-    state, workloads = call.state, map_homes(call.state, "apps", "jobs")
+    state, workloads = call.state, map_namespaces(call.state, "apps", "jobs")
     refuse_other_users(
         state,
         [
-            find_or_make_key(map_homes(state, "volumes"), namespace, each.name)
+            find_or_make_key(map_namespaces(state, "volumes"), namespace, each.name)
             for each in planned
             if each.kind == "volume"
         ],
@@ -233,7 +233,7 @@ def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection
     Volumes that are deleted together with their apps are deleted by force, because the containers still end.
     """
     for volume in volumes:
-        owners = {task.app for task in state.list_volume_users(volume) if not task.ended} - set(deleted)
+        owners = {task.app for task in state.list_volume_users(volume) if not task.is_ended_attempt} - set(deleted)
         if users := sorted(key for key in owners if key in state.apps or key in state.jobs):
             raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
 

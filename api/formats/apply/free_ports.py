@@ -12,7 +12,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec, Port
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -88,7 +88,7 @@ def _get_purpose(port: Port) -> _Purpose:
 
 def _map_earlier(state: State, namespace: str, name: str, given: Collection[_Number]) -> dict[_Purpose, list[int]]:
     """Return the ports in `FREE_PORTS` that the app has now, except those that the file has `given` to any app."""
-    app = state.apps.get(find_or_make_key(map_homes(state, "apps"), namespace, name))
+    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), namespace, name))
     earlier: dict[_Purpose, list[int]] = {}
     for port in () if app is None else as_written(state, find_coming_spec(state, app)).ports:
         if port.host_port is not None and port.host_port in FREE_PORTS and (port.host_port, port.protocol) not in given:

@@ -13,7 +13,7 @@ from api.formats.apply.wanted import Wanted, convert_or_note
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest, VolumePolicy
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import find_policy, is_in_pool, list_with_data, make_default_policy
 from consensus.store import lookups
@@ -74,7 +74,7 @@ def _is_outside(state: State, volume: Volume) -> bool:
 
 def _list_existing(state: State, namespace: str, wanted: Wanted) -> Iterator[tuple[Volume, PolicyRequest]]:
     """Yield the volumes of the file that exist, with those of single replicas, and what it asks for each."""
-    homes = map_homes(state, "volumes")
+    homes = map_namespaces(state, "volumes")
     for name in wanted.volumes:
         if (volume := state.volumes.get(find_or_make_key(homes, namespace, name))) is not None:
             yield volume, wanted.volume_policies.get(name, PolicyRequest())

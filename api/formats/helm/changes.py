@@ -57,7 +57,7 @@ from consensus.model.secret import Secret
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -223,7 +223,7 @@ class Change:
             return
         if self._options.wait:
             apps = [
-                find_or_make_key(map_homes(self._call.state, "apps"), self.namespace, name)
+                find_or_make_key(map_namespaces(self._call.state, "apps"), self.namespace, name)
                 for name in self._list_owned().apps
             ]
             await wait_until_ready(self._call.deps, apps, self._options.hook_timeout_s)
@@ -442,7 +442,9 @@ class Change:
         release = self._find_secret(before)
         for each in self.objects:
             if each.change == "update" and (table := _TABLES.get(each.kind)):
-                row = getattr(before, table).get(find_or_make_key(map_homes(before, table), self.namespace, each.name))
+                row = getattr(before, table).get(
+                    find_or_make_key(map_namespaces(before, table), self.namespace, each.name)
+                )
                 if row is not None and (release is None or not belongs_to(row, release)):
                     yield f"{each.kind} {each.name}: not of this release; its earlier value is version {row.version}"
 
@@ -503,14 +505,14 @@ class Change:
             else []
         )
         own = {
-            find_or_make_key(map_homes(state, "jobs"), self.namespace, each.name)
+            find_or_make_key(map_namespaces(state, "jobs"), self.namespace, each.name)
             for each in planned
             if each.kind == "job"
         }
         specs = [] if wanted is None else [*wanted.apps.values(), *wanted.jobs.values()]
 
         def is_used(name: str, table: str) -> bool:
-            key = find_or_make_key(map_homes(state, table), self.namespace, name)
+            key = find_or_make_key(map_namespaces(state, table), self.namespace, name)
             return not own.issuperset(data_uses.list_users(state, table, key)) or any(
                 mount.name == name for spec in specs for mount in data_uses.list_data_mounts(spec, table)
             )

@@ -19,7 +19,7 @@ from api.formats.helm.secrets import find_secret, plan_write
 from api.formats.kubernetes.manifests import Document, read_metadata
 from consensus.model.secret import Secret
 from consensus.model.versions import OBJECT, Versioned, find_object_key
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -64,7 +64,7 @@ def select_own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
 
     def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
         found = (
-            (each, getattr(state, table).get(find_or_make_key(map_homes(state, table), release.namespace, each)))
+            (each, getattr(state, table).get(find_or_make_key(map_namespaces(state, table), release.namespace, each)))
             for each in rows
         )
         return {each: rows[each] for each, row in found if row is not None and is_own(row)}

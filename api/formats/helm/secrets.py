@@ -8,14 +8,14 @@ from typing import Any
 from api.dispatch.batch import Operation
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
 def find_secret(state: State, namespace: str, name: str) -> Secret | None:
-    return state.secrets.get(find_or_make_key(map_homes(state, "secrets"), namespace, name))
+    return state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), namespace, name))
 
 
 def list_secrets(state: State, kind: str) -> Iterator[Secret]:

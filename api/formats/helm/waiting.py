@@ -10,9 +10,9 @@ from api.deps import Deps
 from api.formats.helm.hooks import Hook
 from api.http.errors import Conflict
 from consensus.model.namespace import short
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
-from consensus.queries.namespaces import map_homes
+from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from runtime.container_access import LINES, GatewayError, shortened
 
@@ -33,7 +33,7 @@ class HookFailed(Exception):
 async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float) -> None:
     """Return when the job of the hook has succeeded. Raises HookFailed."""
     replica, run = deps.replica, None
-    key = find_or_make_key(map_homes(replica.state, "jobs"), namespace, hook.name.lower())
+    key = find_or_make_key(map_namespaces(replica.state, "jobs"), namespace, hook.name.lower())
     with trio.move_on_after(timeout_s):
         while True:
             index = replica.watch.index
@@ -41,7 +41,7 @@ async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float
             if not runs:
                 raise HookFailed(hook, "its job was deleted", ())
             run = runs[-1]
-            if run.status is RunStatus.SUCCEEDED:
+            if run.status is JobRunStatus.SUCCEEDED:
                 return
             if run.status.finished:
                 raise HookFailed(hook, run.message or run.status.value, await _fetch_last_lines(deps, run))

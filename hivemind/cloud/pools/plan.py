@@ -295,7 +295,7 @@ def _shrink(state: State, known: Known, pools: list[_Pool], memory: Memory, now_
             pool.doings.append(f"keeps {machine.name}: {kept}")
         elif is_working(state, node.id):
             continue
-        elif keeps_majority(state, known.voters, {*rest.leaving, node.id}) and rest.without(node.id):
+        elif keeps_majority(state, known.voters, {*rest.leaving, node.id}) and rest.try_remove_node(node.id):
             surplus[pool.row.name] -= 1
             since_s = spare[machine.name] = memory.spare_since.get(machine.name, now_s)
             if now_s - since_s >= pool.row.remove_after_s and under_way < most:

@@ -88,7 +88,7 @@ def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) ->
 
 def is_working(state: State, node_id: str) -> bool:
     """Whether a job or a pipeline runs there, which would have to begin again."""
-    return any(task.run and not task.ended for task in state.list_node_tasks(node_id)) or any(
+    return any(task.run and not task.is_ended_attempt for task in state.list_node_tasks(node_id)) or any(
         run.node_id == node_id and not run.status.ended for run in state.pipeline_runs.values()
     )
 
@@ -119,9 +119,9 @@ class Remainder:
         self._used_cores = sum(_cores(state, node_id) * use for node_id, use in cpu_use.items())
         self.leaving: list[str] = []
         # Drains that are under way need their room first.
-        self.is_full = not all(self.without(node.id) for node in _sorted(state) if node.draining)
+        self.is_full = not all(self.try_remove_node(node.id) for node in _sorted(state) if node.draining)
 
-    def without(self, node_id: str) -> bool:
+    def try_remove_node(self, node_id: str) -> bool:
         """Take the node away if the others have room for its tasks. Returns whether they have."""
         draft = Draft(
             self._state, index=0, time_s=self._now_s, command_id=CommandId("node pools", len(self.leaving) + 1)

@@ -15,8 +15,8 @@ from consensus.model.engine_support import process_lacks
 from consensus.model.namespace import short
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.isolation_needs import name_required_guard
-from consensus.queries.volume_copies import find_live_copy
 from consensus.queries.volume_groups import can_have_pool
 from consensus.store.state import State
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import Failover, Promotion, VolumeGroup
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import explain_held_failover, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases

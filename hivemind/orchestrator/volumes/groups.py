@@ -19,7 +19,7 @@ from consensus.model.setting import section_of
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE, Mirror, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.volume_copies import is_away, is_member
+from consensus.queries.copy_records import is_away, is_member
 from consensus.queries.volume_groups import (
     can_have_pool,
     explain_unfenceable,

@@ -10,8 +10,8 @@ from consensus.commands import BeginHandover, CancelHandover, DelayHandover
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import VolumeGroup
+from consensus.queries.copy_records import is_away
 from consensus.queries.drain import count_available
-from consensus.queries.volume_copies import is_away
 from consensus.queries.volume_groups import (
     can_have_pool,
     find_policy,

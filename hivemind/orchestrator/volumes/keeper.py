@@ -18,7 +18,7 @@ from consensus.commands import (
 )
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
 from consensus.replica.attempts import try_command

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from consensus.model.volume_group import LEASE_S, RENEW_S, VolumeGroup
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group
 from consensus.store.state import State
 

@@ -10,7 +10,7 @@ client        `Docker`, the root of the client, with `docker.system`
 containers, images, volumes, networks, events, exec
               the API's resources
 connection    sends requests, and negotiates the version
-pool          exchanges HTTP messages, and keeps idle connections
+connection_pool  exchanges HTTP messages, and keeps idle connections
 network_stream
               the bytes of one connection
 streams       answers that go on: JSON documents, log frames and bytes

@@ -7,10 +7,10 @@ from types import TracebackType
 from typing import Any, Self
 
 from runtime.engine.docker_api.connection import EngineConnection
+from runtime.engine.docker_api.connection_pool import Answer
 from runtime.engine.docker_api.errors import DockerConnectionError
 from runtime.engine.docker_api.multiplexed import FrameError, FrameParser, Message
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
-from runtime.engine.docker_api.pool import Answer
 
 _READ_BYTES = 64 * 1024
 

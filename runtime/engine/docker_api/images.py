@@ -11,9 +11,9 @@ from urllib.parse import quote
 import msgspec
 
 from runtime.engine.docker_api.connection import EngineConnection
+from runtime.engine.docker_api.connection_pool import Answer
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.network_stream import NetworkStream
-from runtime.engine.docker_api.pool import Answer
 from runtime.engine.docker_api.streams import AnswerStream, json_stream, raw_stream
 
 

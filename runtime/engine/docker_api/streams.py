@@ -9,10 +9,10 @@ from typing import Any, Generic, Self, TypeVar
 
 import msgspec
 
+from runtime.engine.docker_api.connection_pool import Answer
 from runtime.engine.docker_api.errors import DockerConnectionError, DockerError
 from runtime.engine.docker_api.multiplexed import FrameError, FrameParser, LineParser, Message
 from runtime.engine.docker_api.network_stream import BrokenConnection
-from runtime.engine.docker_api.pool import Answer
 
 Item = TypeVar("Item")
 Opener = Callable[[], Awaitable[Answer]]

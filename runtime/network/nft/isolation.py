@@ -183,7 +183,7 @@ class Members:
     def _members(self, state: State, app: str) -> Iterator[_Member]:
         isolations: dict[int, Isolation | None] = {}
         for task in state.list_app_tasks(app):
-            if task.ended and task.addresses[0] is None:
+            if task.is_ended_attempt and task.addresses[0] is None:
                 continue
             if task.revision not in isolations:
                 isolations[task.revision] = state.find_isolation(state.specs[task.app, task.revision])

@@ -14,7 +14,7 @@ from nacl.exceptions import CryptoError
 
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import word
-from consensus.queries.volume_copies import records_copies
+from consensus.queries.copy_records import records_copies
 from consensus.store.state import State
 from runtime.user_urls import UserUrls
 from runtime.volumes import sealing

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.copy_record import is_pooled
 from consensus.model.task import HOLDER
-from consensus.model.volume_copy import is_pooled
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.volumes.fence.interface import Fence, FenceError, Kernel, Timer

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
-from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import explain_unfenceable, find_group, is_in_pool, list_group_tasks
 from consensus.store.state import State
 from runtime.volumes.fence.interface import FenceError
@@ -81,7 +81,7 @@ class FencePlan:
             return f"volume {short(outside[0])!r} is not in the storage pool yet"
         # Later tasks that no fence holds do not start until the leader has turned the fence off.
         for task in () if group.fence == "armed" else list_group_tasks(self.state, group):
-            if not task.ended and (reason := explain_unfenceable(self.state.resolve_spec(task))):
+            if not task.is_ended_attempt and (reason := explain_unfenceable(self.state.resolve_spec(task))):
                 return f"{task.id} {reason}"
         return ""
 

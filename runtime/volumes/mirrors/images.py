@@ -28,7 +28,7 @@ _AGAIN_S = 300.0
 
 def list_images(state: State, group: VolumeGroup) -> set[ImageRequest]:
     """Return what the group's tasks need to start."""
-    specs = (state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.ended)
+    specs = (state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.is_ended_attempt)
     return {
         ImageRequest(image, spec.namespace, "never" if spec.pull_policy == "never" else "missing")
         for spec in specs

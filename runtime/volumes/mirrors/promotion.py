@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import trio
 
-from consensus.model.volume_copy import unique_name
+from consensus.model.copy_record import unique_name
 from runtime.engine.errors import EngineError
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.services import MirrorStatus, PrepareRequest

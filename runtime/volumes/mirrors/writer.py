@@ -10,9 +10,9 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import ReportMirror
-from consensus.model.volume_copy import is_pooled
+from consensus.model.copy_record import is_pooled
 from consensus.model.volume_group import Handover, Mirror, VolumeGroup
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine

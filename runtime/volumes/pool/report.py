@@ -7,7 +7,7 @@ import trio
 from consensus.commands import ReportPool
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.node import Node
-from consensus.model.volume_group import PoolReport
+from consensus.model.volume_group import StoragePoolReport
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.node.reporter import NodeReporter
@@ -32,7 +32,7 @@ def make_pool_reporter(
             return None
         changed, found = pool.changed, pool.examine()
         has_problem = bool(found.problem)
-        report = PoolReport(node_id=node_id, kind=found.kind, problem=found.problem)
+        report = StoragePoolReport(node_id=node_id, kind=found.kind, problem=found.problem)
         return None if fsm.state.storage_pools.get(node_id) == report else ReportPool(report)
 
     async def wait_for_change() -> None:

@@ -19,7 +19,7 @@ import trio
 from msgspec import Struct
 
 from consensus import durable
-from consensus.model.volume_copy import is_pooled
+from consensus.model.copy_record import is_pooled
 from runtime.engine.base import Engine, VolumeState, make_bind_options
 from runtime.engine.errors import EngineBusy, EngineError, VolumeInUse, VolumeNotFound
 from runtime.volumes.pool import btrfs

@@ -9,7 +9,7 @@ import pytest
 from api.views.job import run_item
 from consensus import commands as c
 from consensus.model.job import JobSpec
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.outcomes import Refusal, RefusalCode, RunStarted
 from tests.consensus.making import Feed, running, spec
@@ -56,8 +56,8 @@ def test_a_job_without_a_schedule_runs_once_and_keeps_its_container() -> None:
     (task_id,) = start(feed)
     feed.report(DONE, task_id)
     run, task = run_of(feed), feed.state.tasks[task_id]
-    assert (run.status, run.completed, run.reason) == (RunStatus.SUCCEEDED, (1,), "created")
-    assert (task.desired_state, task.ended) == (DesiredState.RUNNING, True)
+    assert (run.status, run.completed, run.reason) == (JobRunStatus.SUCCEEDED, (1,), "created")
+    assert (task.desired_state, task.is_ended_attempt) == (DesiredState.RUNNING, True)
     assert "n1" not in feed.state.task_ids_by_node
     assert [kept.id for kept in feed.state.list_node_tasks("n1")] == [task_id]
     assert kinds(feed) == ["run_started", "run_succeeded"]
@@ -72,7 +72,7 @@ def test_failures_count_up_to_the_limit_and_each_retry_waits_longer() -> None:
         run = run_of(feed)
         delays.append(run.retry_at_s - (1000.0 + feed.fsm.index - 1))
         feed.accepted(c.AttemptRun(run.id, [1]))
-    assert (run.status, run.failures, run.message) == (RunStatus.FAILED, 3, "exited with code 1")
+    assert (run.status, run.failures, run.message) == (JobRunStatus.FAILED, 3, "exited with code 1")
     assert delays[:2] == [4.0, 8.0]
     assert len(attempts(feed)) == 3
     assert kinds(feed) == ["run_started", "run_failed"]
@@ -88,7 +88,7 @@ def test_completions_are_counted_by_slot_with_one_attempt_at_a_time() -> None:
     feed.accepted(c.AttemptRun(run.id, [1, 3, 4]))
     assert [task.slot for task in attempts(feed)] == [1, 2, 3]
     feed.report(DONE, second, *start(feed))
-    assert run_of(feed).status is RunStatus.SUCCEEDED
+    assert run_of(feed).status is JobRunStatus.SUCCEEDED
 
 
 def test_each_scheduled_time_starts_at_most_one_run() -> None:
@@ -118,7 +118,7 @@ def test_replace_stops_the_active_run_and_keeps_its_container() -> None:
     (task_id,) = start(feed)
     feed.accepted(c.ScheduleRun("backup", 1140.0))
     first, second = feed.state.list_runs("backup")
-    assert (first.status, second.status) == (RunStatus.STOPPED, RunStatus.RUNNING)
+    assert (first.status, second.status) == (JobRunStatus.STOPPED, JobRunStatus.RUNNING)
     assert feed.state.tasks[task_id].desired_state is DesiredState.STOPPED
     feed.report(TaskStatus(state=TaskState.STOPPED, engine_id="e"), task_id)
     assert task_id in feed.state.tasks
@@ -132,7 +132,7 @@ def test_a_run_starts_only_after_the_previous_runs_containers_have_ended(policy:
     feed.accepted(c.ScheduleRun("backup", 1080.0))
     (task_id,) = start(feed)
     if policy == "forbid":
-        feed.accepted(c.EndRun(run_of(feed).id, RunStatus.STOPPED, "by hand"))
+        feed.accepted(c.EndRun(run_of(feed).id, JobRunStatus.STOPPED, "by hand"))
     outcome = feed.accepted(c.TriggerJob("backup"))
     assert isinstance(outcome, RunStarted)
     assert (outcome.task_ids, list(feed.state.tasks)) == ([], [task_id])
@@ -174,10 +174,10 @@ def test_a_lost_attempt_counts_as_a_failure_only_if_it_had_started() -> None:
     feed.accepted(c.PlaceTasks([c.Placement(waiting[0], "n1"), c.Placement(waiting[1], "n2")]))
     feed.report(running(), waiting[1])
     feed.accepted(c.RemoveNode("n1", force=True))
-    assert run_of(feed).status is RunStatus.RUNNING
+    assert run_of(feed).status is JobRunStatus.RUNNING
     feed.accepted(c.RemoveNode("n2", force=True))
     run = run_of(feed)
-    assert (run.status, run.failures) == (RunStatus.FAILED, 1)
+    assert (run.status, run.failures) == (JobRunStatus.FAILED, 1)
     assert "was lost with node n2" in run.message
 
 
@@ -187,9 +187,9 @@ def test_ending_a_run_stops_its_containers_and_forgetting_it_removes_them() -> N
     run = run_of(feed)
     feed.accepted(c.ForgetRuns([run.id]))
     assert run.id in feed.state.runs, "an active run is not forgotten"
-    feed.accepted(c.EndRun(run.id, RunStatus.STOPPED, "by hand"))
+    feed.accepted(c.EndRun(run.id, JobRunStatus.STOPPED, "by hand"))
     assert feed.state.tasks[task_id].desired_state is DesiredState.STOPPED
-    assert isinstance(feed(c.EndRun(run.id, RunStatus.FAILED, "late")), Refusal)
+    assert isinstance(feed(c.EndRun(run.id, JobRunStatus.FAILED, "late")), Refusal)
     feed.report(TaskStatus(state=TaskState.STOPPED, engine_id="e"), task_id)
     feed.accepted(c.ForgetRuns([run.id]))
     assert feed.state.tasks[task_id].desired_state is DesiredState.REMOVED
@@ -222,4 +222,4 @@ def test_a_node_that_has_only_ended_attempts_can_be_removed() -> None:
     feed.report(DONE, *start(feed))
     feed.accepted(c.RemoveNode("n1"))
     assert not feed.state.tasks
-    assert run_of(feed).status is RunStatus.SUCCEEDED
+    assert run_of(feed).status is JobRunStatus.SUCCEEDED

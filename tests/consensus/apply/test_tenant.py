@@ -17,7 +17,7 @@ from consensus.model.job import JobSpec
 from consensus.model.mounts import BindMount
 from consensus.model.network import OverlayMode
 from consensus.model.origin import Origin
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 from consensus.model.strategy import BlueGreen, RollingUpdate
 from consensus.model.tenant import Defaults, Quotas, Tenant, excess
 from consensus.model.volume import Volume
@@ -130,7 +130,7 @@ def test_a_suspended_tenant_gets_nothing_new() -> None:
     feed(c.CreateJob(every_minute))
     feed(c.TriggerJob("shop/tick"))
     feed(c.SuspendTenant("red", suspended=True))
-    assert {run.status for run in feed.state.runs.values()} == {RunStatus.STOPPED}
+    assert {run.status for run in feed.state.runs.values()} == {JobRunStatus.STOPPED}
     assert "tenant 'red' is suspended" in refused(feed, shop("api"))
     assert "tenant 'red' is suspended" in refused(feed, c.TriggerJob("shop/tick"))
     feed(c.ScheduleRun("shop/tick", 5000.0))

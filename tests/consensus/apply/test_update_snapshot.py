@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.log.features import LEVEL
 from consensus.model.backup import BackupSpec, DirectoryTarget
+from consensus.model.copy_record import CopyName, unique_name
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
@@ -20,10 +21,9 @@ from consensus.model.origin import Origin
 from consensus.model.strategy import RollingUpdate
 from consensus.model.tenant import Quotas, Tenant
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, unique_name
-from consensus.model.volume_group import PoolReport, VolumePolicy
+from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.copy_quota import count_tenant_use
+from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
 from hivemind.cloud.pools.spare import volumes_on
 from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
@@ -38,7 +38,7 @@ class Site(Feed):
         super().__init__()
         self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         self.add_nodes(2, feature_level=LEVEL)
-        self.accepted(c.ReportPool(PoolReport(node_id="n1", kind="file")), c.SetSetting(KEEP, keep))
+        self.accepted(c.ReportPool(StoragePoolReport(node_id="n1", kind="file")), c.SetSetting(KEEP, keep))
         for name in ("data", "docs", "plain"):
             self.create(name, pooled=name != "plain")
         mounts = [VolumeMount("data", "/d"), VolumeMount("plain", "/p"), VolumeMount("docs", "/r", read_only=True)]

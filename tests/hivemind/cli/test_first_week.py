@@ -18,7 +18,7 @@ from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pattern_words import reword_pattern
 from consensus.model.task import TaskState, TaskStatus
-from consensus.queries.volume_copies import list_blocking_users
+from consensus.queries.copy_records import list_blocking_users
 from hivemind.cli.commands.apps.deploy import list_urls
 from hivemind.cli.inputs.spec_file import read_body
 from hivemind.cli.specs.app_spec import read_file_spec

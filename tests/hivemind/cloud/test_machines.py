@@ -18,10 +18,10 @@ from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec, MachineStage
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion
+from consensus.model.copy_record import CopyName, LiveCopy
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, LiveCopy
-from consensus.model.volume_group import PoolReport, VolumePolicy
+from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.queries.machine_order import JOIN_WITHIN_S, make_machine_order
 from consensus.queries.machine_progress import make_stage_report
 from consensus.replica.proposer import Committed
@@ -398,7 +398,7 @@ async def test_a_machine_with_a_copy_stays_until_another_node_has_one(autojump_c
     world = World()
     await _joined(world)
     feed = world.feed
-    feed.accepted(*(c.ReportPool(PoolReport(node_id=each, kind="file")) for each in feed.state.nodes))
+    feed.accepted(*(c.ReportPool(StoragePoolReport(node_id=each, kind="file")) for each in feed.state.nodes))
     volume = Volume(name="db", created_at_s=0.0, node_id="n1")
     feed.accepted(c.CreateVolume(volume, policy=VolumePolicy(volume="db", copies=2)))
     feed.accepted(c.ReportCopies("n1", present=(CopyName("db", feed.state.live_copies["db@n1"].engine_name),)))

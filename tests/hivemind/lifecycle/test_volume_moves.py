@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from consensus import commands as c
+from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
-from consensus.model.volume_copy import CopyName
 from consensus.replica.proposer import Committed
 from hivemind.lifecycle import shutdown
 from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, Leaving

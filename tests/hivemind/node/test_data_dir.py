@@ -9,7 +9,7 @@ import pytest
 
 from hivemind.config import load
 from hivemind.lifecycle.errors import StartupError
-from hivemind.node import run
+from hivemind.node import process
 from hivemind.node.data_dir import refuse_foreign_files
 from hivemind.node.lockfile import locked
 
@@ -20,9 +20,9 @@ async def test_a_daemon_refuses_a_directory_whose_files_it_would_delete(
     file = tmp_path / "pipelines/deploy.yaml"
     file.parent.mkdir()
     file.write_text("mine")
-    monkeypatch.setattr(run, "locked", lambda data_dir: pytest.fail("the daemon goes on"))
+    monkeypatch.setattr(process, "locked", lambda data_dir: pytest.fail("the daemon goes on"))
     with pytest.raises(StartupError, match=f"the files in {file.parent} would be deleted"):
-        await run._main(load({"data_dir": str(tmp_path), "bind": "127.0.0.1"}, {}), None, None)
+        await process._main(load({"data_dir": str(tmp_path), "bind": "127.0.0.1"}, {}), None, None)
     assert os.listdir(tmp_path) == ["pipelines"]
 
 

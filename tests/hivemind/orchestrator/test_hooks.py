@@ -10,7 +10,7 @@ from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.hook import Hook, Hooks
 from consensus.model.mounts import VolumeMount
-from consensus.model.run import Run, RunStatus
+from consensus.model.run import JobRunStatus, Run
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Recorded, Refusal
@@ -52,7 +52,7 @@ def _run(feed: Feed, name: str) -> Run:
 
 def _hook_ends(feed: Feed, name: str, *, well: bool = True) -> None:
     run = _run(feed, name)
-    assert run.status is RunStatus.RUNNING
+    assert run.status is JobRunStatus.RUNNING
     place_all(feed)
     (task,) = feed.state.list_run_tasks(run)
     state = TaskState.COMPLETED if well else TaskState.FAILED
@@ -140,11 +140,11 @@ def test_hooks_stop_after_their_timeout_or_with_their_deployment() -> None:
     (end,) = runs.plan(feed.state, [run.owner], run.created_at_s + 10.0)
     assert isinstance(end, c.EndRun)
     feed.accepted(c.RollbackDeployment(_deployment(feed).id))
-    assert _run(feed, "pre").status is RunStatus.STOPPED
+    assert _run(feed, "pre").status is JobRunStatus.STOPPED
     feed = _begin(RollingUpdate(hooks=Hooks(pre=HOOK)))
     run_id = _run(feed, "pre").id
     feed.accepted(c.DeleteApp("web"))
-    assert feed.state.runs[run_id].status is RunStatus.STOPPED
+    assert feed.state.runs[run_id].status is JobRunStatus.STOPPED
 
 
 def test_the_output_of_hooks_is_kept_for_the_newest_deployments() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from consensus import commands as c
 from consensus.model.job import JobSpec, KeptRuns
-from consensus.model.run import RunStatus
+from consensus.model.run import JobRunStatus
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.orchestrator import jobs, rescheduling, runs
 from hivemind.orchestrator.agenda import Agenda
@@ -60,7 +60,7 @@ def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
         feed.accepted(c.TriggerJob("backup"))
     first, second, *_, last = feed.state.list_runs("backup")
     assert jobs.plan(feed.state, ["backup"], 5000.0) == [c.ForgetRuns([first.id, second.id])]
-    assert last.status is RunStatus.RUNNING
+    assert last.status is JobRunStatus.RUNNING
 
 
 def test_a_failed_attempt_is_repeated_after_its_delay() -> None:
@@ -86,7 +86,7 @@ def test_a_run_fails_after_its_timeout() -> None:
     (run,) = feed.state.runs.values()
     assert runs.due_s(feed.state, "backup") == run.created_at_s + 90
     (end,) = plan_runs(feed, run.created_at_s + 90)
-    assert end == c.EndRun(run.id, RunStatus.FAILED, "it was not done within 90 s")
+    assert end == c.EndRun(run.id, JobRunStatus.FAILED, "it was not done within 90 s")
 
 
 def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:
@@ -95,7 +95,7 @@ def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:
     for _ in range(2):
         feed.accepted(c.TriggerJob("backup"))
     *_, waiting, run = feed.state.list_runs("backup")
-    assert waiting.status is RunStatus.STOPPED
+    assert waiting.status is JobRunStatus.STOPPED
     assert plan_runs(feed, 2000.0) == []
     assert runs.due_s(feed.state, "backup") == float("inf")
     feed.report(TaskStatus(state=TaskState.STOPPED), old)
@@ -162,7 +162,7 @@ def test_a_run_that_must_not_start_twice_fails_when_a_drain_stops_it() -> None:
     feed.accepted(c.SetMaintenance("n1", enable=True, drain=True), c.RemoveTasks([task_id]))
     feed.report(TaskStatus(state=TaskState.STOPPED), task_id)
     (run,) = feed.state.runs.values()
-    assert (run.status, run.failures) == (RunStatus.FAILED, 1)
+    assert (run.status, run.failures) == (JobRunStatus.FAILED, 1)
 
 
 def test_an_attempt_that_a_drain_stopped_and_whose_node_was_then_lost_does_not_count() -> None:

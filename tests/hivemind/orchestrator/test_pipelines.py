@@ -18,7 +18,7 @@ from consensus.model.pipeline import (
     PipelineTests,
 )
 from consensus.model.pipeline_cache import PipelineCache
-from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRun, RunState
+from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep, StepSecret
 from consensus.model.pipeline_trigger import PipelineTriggers
@@ -71,13 +71,13 @@ def test_a_pipeline_runs_once_at_a_time_and_pipelines_run_side_by_side() -> None
     first, second = _trigger(feed), _trigger(feed)
     others = [_trigger(feed, name) for name in ("api", "db")]
     _plan(feed)
-    assert _run(feed, second).status is RunState.PENDING
+    assert _run(feed, second).status is PipelineRunStatus.PENDING
     assert sorted(_run(feed, run_id).node_id for run_id in (first, *others)) == ["n1", "n1", "n2"]
     feed.accepted(c.EndPipelineRun(run_id=first, attempt=1, reason="test: exit code 1\nlog"))
     assert [alert.message for alert in feed.state.alerts.values()] == ["run 1 of pipeline web: test: exit code 1"]
     _plan(feed)
-    assert _run(feed, first).status is RunState.FAILED
-    assert _run(feed, second).status is RunState.RUNNING
+    assert _run(feed, first).status is PipelineRunStatus.FAILED
+    assert _run(feed, second).status is PipelineRunStatus.RUNNING
     feed.accepted(c.EndPipelineRun(run_id=second, attempt=1))
     assert not feed.state.alerts
 
@@ -86,14 +86,17 @@ def test_a_tenant_with_a_quota_of_cpu_runs_one_pipeline_at_a_time() -> None:
     feed = _feed("web", "api", "db", nodes=3, resource_quotas=Quotas(cpu_limit=2))
     first, second = _trigger(feed), _trigger(feed, "api")
     _plan(feed)
-    assert [_run(feed, run_id).status for run_id in (first, second)] == [RunState.RUNNING, RunState.PENDING]
+    assert [_run(feed, run_id).status for run_id in (first, second)] == [
+        PipelineRunStatus.RUNNING,
+        PipelineRunStatus.PENDING,
+    ]
     feed.accepted(c.DeployPipelineRun(run_id=first, attempt=1, image=IMAGE))
     _plan(feed)
-    assert _run(feed, second).status is RunState.RUNNING
+    assert _run(feed, second).status is PipelineRunStatus.RUNNING
     feed.accepted(c.UpdateTenant("red", quotas={"cpu_limit": None}))
     third = _trigger(feed, "db")
     _plan(feed)
-    assert _run(feed, third).status is RunState.RUNNING
+    assert _run(feed, third).status is PipelineRunStatus.RUNNING
 
 
 def test_pipelines_of_a_hard_tenant_need_its_own_nodes() -> None:
@@ -102,7 +105,7 @@ def test_pipelines_of_a_hard_tenant_need_its_own_nodes() -> None:
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     ((pushed, run),) = feed.state.pipeline_runs.items()
     _plan(feed, run.created_at_s + 600)
-    assert _run(feed, pushed).status is RunState.FAILED, "nodes of others are no hope"
+    assert _run(feed, pushed).status is PipelineRunStatus.FAILED, "nodes of others are no hope"
     feed.accepted(c.LabelNode("n2", {"hivemind.tenant": "red"}))
     run = _trigger(feed)
     _plan(feed)
@@ -146,11 +149,11 @@ def test_a_run_ends_when_its_app_serves() -> None:
     feed.accepted(c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
     (task,) = feed.tasks()
     _plan(feed)
-    assert _run(feed, run_id).status is RunState.RUNNING
+    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
     feed.report(running(), task.id)
     _plan(feed)
-    assert _run(feed, run_id).status is RunState.SUCCESS
+    assert _run(feed, run_id).status is PipelineRunStatus.SUCCESS
 
 
 def test_a_run_fails_if_its_new_app_does_not_serve_in_time() -> None:
@@ -226,7 +229,7 @@ def test_a_push_waits_for_a_node() -> None:
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     _plan(feed)
     ((run_id, run),) = feed.state.pipeline_runs.items()
-    assert run.status is RunState.PENDING
+    assert run.status is PipelineRunStatus.PENDING
     _, due_s = pipelines.plan(feed.state, run.created_at_s)
     _plan(feed, due_s)
     assert _run(feed, run_id).message == "no node with a Docker engine is ready"
@@ -243,9 +246,9 @@ def test_a_run_waits_ten_minutes_from_the_loss_of_the_last_node() -> None:
     lost_s = feed.state.nodes["n1"].status_since_s
     assert lost_s > waiting.created_at_s + 3600
     _plan(feed, lost_s + 599)
-    assert _run(feed, waiting.id).status is RunState.PENDING
+    assert _run(feed, waiting.id).status is PipelineRunStatus.PENDING
     _plan(feed, lost_s + 600)
-    assert _run(feed, waiting.id).status is RunState.FAILED
+    assert _run(feed, waiting.id).status is PipelineRunStatus.FAILED
 
 
 def test_a_push_waits_for_the_end_of_maintenance_and_a_user_hears_of_it() -> None:
@@ -258,7 +261,7 @@ def test_a_push_waits_for_the_end_of_maintenance_and_a_user_hears_of_it() -> Non
     assert pipelines.plan(feed.state, run.created_at_s + 86400) == ([], float("inf"))
     feed.accepted(c.SetMaintenance("n1", False))
     _plan(feed)
-    assert _run(feed, run_id).status is RunState.RUNNING
+    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
 
 
 def test_a_push_replaces_only_waiting_pushes_to_the_branch() -> None:
@@ -266,9 +269,13 @@ def test_a_push_replaces_only_waiting_pushes_to_the_branch() -> None:
     chosen, old, tag = _trigger(feed), Commit("1" * 40), Commit("2" * 40, tag="v1")
     feed.accepted(*(c.PushToPipeline(name="web", delivery="", commit=each) for each in (old, tag)))
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("3" * 40)))
-    assert _run(feed, chosen).status is RunState.PENDING
+    assert _run(feed, chosen).status is PipelineRunStatus.PENDING
     ends = {run.commit: run.status for run in feed.state.pipeline_runs.values() if run.commit is not None}
-    assert ends == {old: RunState.CANCELED, tag: RunState.PENDING, Commit("3" * 40): RunState.PENDING}
+    assert ends == {
+        old: PipelineRunStatus.CANCELED,
+        tag: PipelineRunStatus.PENDING,
+        Commit("3" * 40): PipelineRunStatus.PENDING,
+    }
 
 
 def test_an_image_is_deployed_once() -> None:
@@ -300,10 +307,10 @@ def test_a_run_that_has_begun_waits_longer_for_its_node() -> None:
     _plan(feed)
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
     _plan(feed, _run(feed, run_id).created_at_s + 3600)
-    assert _run(feed, run_id).status is RunState.RUNNING
+    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY))
     _plan(feed, _run(feed, run_id).created_at_s + 3600)
-    assert _run(feed, run_id).status is RunState.RUNNING
+    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
 
 
 def test_a_trigger_says_why_no_run_can_begin() -> None:
@@ -390,4 +397,4 @@ def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_l
     _plan(feed)
     run = _run(feed, run_id)
     assert (run.node_id, run.attempt, run.step, run.commit) == ("n2", 2, "clone", Commit(hash="a" * 40))
-    assert _run(feed, later).status is RunState.PENDING
+    assert _run(feed, later).status is PipelineRunStatus.PENDING

@@ -152,8 +152,8 @@ def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id)
     cluster = make_copied()
     assert explain(cluster) == ""
     rest = Remainder(cluster.state, {}, cluster.wall_s)
-    assert rest.without(node_id)
-    assert not any(rest.without(other) for other in cluster.state.nodes if other != node_id)
+    assert rest.try_remove_node(node_id)
+    assert not any(rest.try_remove_node(other) for other in cluster.state.nodes if other != node_id)
     assert explain(cluster, ["n3"]) == "no other node can take its copy of volume data"
     assert explain(make_copied(copies=3)) == "no other node can take its copy of volume data"
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
@@ -163,6 +163,6 @@ def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id)
 def test_a_scale_in_keeps_a_writer_whose_app_fits_nowhere_else_or_that_is_lost():
     cluster = make_copied(app={"cpu": 4})
     cluster.deploy("big", volumes=(), replicas=2, cpu=4)
-    assert not Remainder(cluster.state, {}, cluster.wall_s).without("n1")
+    assert not Remainder(cluster.state, {}, cluster.wall_s).try_remove_node("n1")
     cluster.set_status("n1", NodeStatus.LOST)
     assert data_on(cluster.state, "n1") == "it has the data of volume data"

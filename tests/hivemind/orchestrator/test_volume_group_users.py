@@ -8,7 +8,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group
 from hivemind.orchestrator import global_apps, replicas
 from hivemind.orchestrator.volumes.failover import choose_copy

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.log.features import LEVEL
+from consensus.model.copy_record import CopyName, is_pooled
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import CopyName, is_pooled
-from consensus.model.volume_group import LEASE_S, PoolReport, Promotion, VolumePolicy, mirror_id
+from consensus.model.volume_group import LEASE_S, Promotion, StoragePoolReport, VolumePolicy, mirror_id
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool
 from consensus.store.indexes import rebuild_indexes
 from hivemind.orchestrator import placement, replicas, rescheduling
@@ -36,7 +36,7 @@ class Cluster(Feed):
         self.later_s = 0.0
         self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         for name in self.add_nodes(nodes, feature_level=LEVEL):
-            self.accepted(c.ReportPool(PoolReport(node_id=name, kind="file")))
+            self.accepted(c.ReportPool(StoragePoolReport(node_id=name, kind="file")))
         for number, zone in enumerate(zones, 1):
             self.label(f"n{number}", **{"topology.zone": zone})
 
@@ -458,7 +458,7 @@ def make_user_command(rng, cluster):
         c.RemoveNode(node_id, force=True),
         c.AddNode(node_id, about),
         c.StartNode(node_id, boot_id="again", facts=about),
-        c.ReportPool(PoolReport(node_id=node_id, problem=rng.choice(["", "", "no btrfs"]))),
+        c.ReportPool(StoragePoolReport(node_id=node_id, problem=rng.choice(["", "", "no btrfs"]))),
         c.ExtendLease(node_id, 60.0),
     ]
     return rng.choice(often if rng.random() < 0.7 else seldom)

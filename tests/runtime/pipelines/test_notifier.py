@@ -17,7 +17,7 @@ from consensus import commands as c
 from consensus.model.commit_status import CommitStatus
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineSpec
-from consensus.model.pipeline_run import Commit, PipelineRun, RunState
+from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.outcomes import RunStarted
 from runtime.pipelines.logs import RunLogs
@@ -126,7 +126,7 @@ async def test_the_begin_and_the_end_of_a_run_are_told_once(receiver: Receiver, 
 def test_the_status_of_a_canceled_run() -> None:
     pipeline = Pipeline(name="web", spec=PipelineSpec(repository_url=REPOSITORY))
     run = PipelineRun(id="r", pipeline="web", namespace="default", number=7, reason="push", created_at_s=1.0)
-    canceled = replace(run, status=RunState.CANCELED, ended_at_s=9.0)
+    canceled = replace(run, status=PipelineRunStatus.CANCELED, ended_at_s=9.0)
     notice = commit_status(pipeline, canceled, COMMIT, CommitStatus(type="gitea"), "token")
     assert json.loads(notice.body)["description"] == "run 7 was canceled"
 

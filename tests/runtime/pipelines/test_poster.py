@@ -15,7 +15,7 @@ import pytest
 
 from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline import Pipeline, PipelineSpec
-from consensus.model.pipeline_run import Commit, PipelineRun, RunState
+from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from runtime.pipelines.notice import Notice, commit_status
 from runtime.pipelines.poster import NotTaken, Poster
 
@@ -52,7 +52,9 @@ class Server:
 def _status(kind: Any, tag: str = "") -> Notice:
     pipeline = Pipeline(name="web", spec=PipelineSpec(repository_url="https://git.test/ann/web", branch="release"))
     commit = Commit(COMMIT, tag=tag)
-    run = PipelineRun(id="r", pipeline="web", number=1, created_at_s=1.0, status=RunState.RUNNING, commit=commit)
+    run = PipelineRun(
+        id="r", pipeline="web", number=1, created_at_s=1.0, status=PipelineRunStatus.RUNNING, commit=commit
+    )
     return commit_status(pipeline, run, COMMIT, CommitStatus(type=kind), "t0ken")
 
 

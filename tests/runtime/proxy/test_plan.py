@@ -44,7 +44,7 @@ class Table:
     def update(self) -> bool:
         touched, state = set(self._touched), self._fsm.state
         self._touched.clear()
-        return self._table.update(state, self._table.affected(state, touched)) != []
+        return not self._table.update(state, self._table.affected(state, touched)).is_empty
 
     def ports(self) -> list[list[int]]:
         """Of the replicas of each route."""

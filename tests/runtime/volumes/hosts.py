@@ -15,7 +15,7 @@ from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
-from consensus.model.volume_group import PoolReport
+from consensus.model.volume_group import StoragePoolReport
 from consensus.outcomes import Refusal
 from consensus.replica import snapshot
 from consensus.replica.proposer import Committed
@@ -60,7 +60,7 @@ class World:
         about = facts(self._joins, feature_level=LEVEL)
         self.feed.accepted(c.AddNode(node_id, about), c.StartNode(node_id, boot_id=f"boot-{self._joins}", facts=about))
         if pool is not None:
-            self.feed.accepted(c.ReportPool(PoolReport(node_id=node_id, kind="file")))
+            self.feed.accepted(c.ReportPool(StoragePoolReport(node_id=node_id, kind="file")))
         return Host(self, node_id, self.folder / (disk or node_id), pool)
 
     def lose(self, node_id: str) -> None:

@@ -17,11 +17,11 @@ import trio
 
 from consensus import commands as c
 from consensus.log.errors import ConsensusError
+from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.model.task import HOLDER
-from consensus.model.volume_copy import CopyName
 from consensus.model.volume_group import Mirror
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from runtime import labels
 from runtime.engine.base import ContainerState

@@ -21,12 +21,12 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.log.errors import ConsensusError
 from consensus.log.features import LEVEL
+from consensus.model.copy_record import copy_id
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import copy_id
-from consensus.model.volume_group import PoolReport, VolumePolicy
-from consensus.queries.volume_copies import find_live_copy
+from consensus.model.volume_group import StoragePoolReport, VolumePolicy
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group, find_policy
 from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -54,7 +54,7 @@ class World:
         feed = Feed()
         feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         names = feed.add_nodes(rng.choice([3, 3, 5]), feature_level=LEVEL)
-        feed.accepted(*(c.ReportPool(PoolReport(node_id=name, kind="file")) for name in names))
+        feed.accepted(*(c.ReportPool(StoragePoolReport(node_id=name, kind="file")) for name in names))
         policy = VolumePolicy(volume="", copies=rng.choice([2, 2, 3]), max_loss_s=rng.choice([4.0, 60.0, 60.0]))
         feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=policy))
         feed.accepted(c.DeployApp(spec("db", volumes=[VolumeMount(name, f"/{name}") for name in VOLUMES])))

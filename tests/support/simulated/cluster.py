@@ -37,7 +37,7 @@ from hivemind.cli.main import cli
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine as engine_choice
-from hivemind.node import heap, run
+from hivemind.node import heap, process
 from hivemind.node.lockfile import locked
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.tls_stream import TlsStream
@@ -128,8 +128,8 @@ class SimulatedNode(Node):
             path = flags.pop("config")
             config = load(flags, clean_environment(), path)
             config.data_dir.mkdir(mode=0o700, exist_ok=True)
-            with run.convert_startup_errors(), locked(config.data_dir), self._scope:
-                await run.run_node(config, LoopLag(), self._stop)
+            with process.convert_startup_errors(), locked(config.data_dir), self._scope:
+                await process.run_node(config, LoopLag(), self._stop)
         except Exception as error:
             self.error = error
             is_expected = isinstance(error, ConfigError | StartupError)
@@ -258,7 +258,7 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(TlsStream, "_read", read_late)
     patch.setattr(durability, "FlushThread", _InstantFlushes)
     patch.setattr(memory_folder, "usual_path", lambda name: folder / "run" / name)
-    patch.setattr(run, "_announce", lambda text: current_node.get().write_log(text))
+    patch.setattr(process, "_announce", lambda text: current_node.get().write_log(text))
     for name in ("fsync", "fdatasync"):
         patch.setattr(os, name, lambda descriptor: None)
     for name in ("exclude_objects", "tune_garbage_collector"):

@@ -38,7 +38,7 @@ def daemon(config: Path | None, **flags: Any) -> None:
     # Imported here, so that other commands do not load the server's libraries.
     from hivemind.config import ConfigError, load
     from hivemind.lifecycle.errors import StartupError
-    from hivemind.node.run import run_daemon
+    from hivemind.node.process import run_daemon
 
     read = partial(load, flags, os.environ, config)
     try:

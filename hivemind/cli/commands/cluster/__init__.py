@@ -8,7 +8,7 @@ keys.py            ``hivemind cluster keys …``: the keys that encrypt gossip
 node.py            ``hivemind node …``
 node_add.py        ``hivemind node add``: installs Hivemind on another machine over SSH
 node_reboot.py     ``hivemind node reboot``: drains, reboots and activates machines
-pool.py            ``hivemind pool …``: node pools
+node_pool.py       ``hivemind pool …``: node pools
 upgrade.py         ``hivemind cluster upgrade``: brings the program of one node to all
 upgrade_by_ssh.py  its ``--ssh``: runs the install script on nodes whose daemons cannot upgrade themselves
 """

@@ -7,7 +7,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
-from consensus.model.volume_group import PoolReport, VolumePolicy
+from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from hivemind.orchestrator import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, spec
@@ -58,7 +58,7 @@ def test_new_data_goes_elsewhere_if_that_node_takes_no_tasks(three: Feed) -> Non
 def test_only_new_data_waits_for_a_node_with_a_pool(three: Feed) -> None:
     first, second, third = sorted(three.state.nodes)
     for node_id in (first, second, third):
-        three.accepted(c.ReportPool(PoolReport(node_id=node_id, problem="the kernel has no btrfs")))
+        three.accepted(c.ReportPool(StoragePoolReport(node_id=node_id, problem="the kernel has no btrfs")))
     three.accepted(c.CreateVolume(Volume(name="b", created_at_s=1.0), policy=VolumePolicy(volume="b", copies=2)))
     three.accepted(c.SetVolumePolicy(VolumePolicy(volume="a", pooled=True)))
     deploy(three, "b", "b")
@@ -71,7 +71,7 @@ def test_only_new_data_waits_for_a_node_with_a_pool(three: Feed) -> None:
     assert task.placement_message.endswith(f"{third}: the kernel has no btrfs)")
 
     before = placement.basis(three.state)
-    three.accepted(c.ReportPool(PoolReport(node_id=second, kind="file")))
+    three.accepted(c.ReportPool(StoragePoolReport(node_id=second, kind="file")))
     assert placement.basis(three.state) != before
     plan(three)
     assert node_of(three, "b") == second

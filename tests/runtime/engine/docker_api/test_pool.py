@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from hivemind.client.pinning import API_NAME
 from runtime.engine.docker_api import Docker, DockerConnectionError
+from runtime.engine.docker_api.connection_pool import LONGEST_IDLE_S, MOST_IDLE, ConnectionPool
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, connect
-from runtime.engine.docker_api.pool import LONGEST_IDLE_S, MOST_IDLE, ConnectionPool
 from tests.runtime.engine.docker_api.test_raw_body import chunked, pieces
 from tests.support.scripted_stream import ScriptedStream
 from tests.support.tls_servers import make_ca, server_context

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from runtime.engine.docker_api.connection_pool import ConnectionPool
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
-from runtime.engine.docker_api.pool import ConnectionPool
 from runtime.engine.docker_api.raw_body import ChunkDecoder, ChunkError
 from tests.support.scripted_stream import ScriptedStream
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
+from consensus.model.copy_record import CopyName
 from consensus.model.mounts import VolumeMount
-from consensus.model.volume_copy import CopyName
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from consensus.replica.proposer import Committed
 from hivemind.orchestrator import placement, replicas
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics

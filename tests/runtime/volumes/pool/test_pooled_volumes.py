@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
-from consensus.queries.volume_copies import find_live_copy
+from consensus.queries.copy_records import find_live_copy
 from hivemind.node.volume_watch import plan
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError, PathNotFound

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.loading import Folder
 from consensus import commands as c
+from consensus.model.copy_record import is_pooled
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import is_pooled
 from consensus.model.volume_group import VolumePolicy
 from hivemind.deploying.folder_archives import index_folder
 from runtime.engine.errors import EngineError

@@ -14,7 +14,7 @@ from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translat
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.specs.copy_warnings import warn_of_policy
+from api.specs.mirror_warnings import warn_of_policy
 from api.views.replication import VolumeCopyView, list_copies
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.digest import digest_row
@@ -25,7 +25,7 @@ from consensus.model.quantity import Duration, Memory, duration_s, memory_bytes,
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MOST_COPIES, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import find_companions, find_group, find_policy, find_promotable, is_in_pool
 from consensus.store.state import State
 

@@ -9,10 +9,10 @@ import trio
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
+from consensus.model.copy_record import live_id
 from consensus.model.namespace import short
-from consensus.model.volume_copy import live_id
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.volume_copies import is_away
+from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import merge_policies
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
@@ -72,7 +72,7 @@ def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
     return Problem(Severity.WARNING, f"volume/{group.volumes[0]}", message)
 
 
-class CopyWatch:
+class MirrorWatch:
     def __init__(self, fsm: StateMachine, proposer: Proposer, mirrors: NodeMirrors) -> None:
         self._fsm = fsm
         self._proposer = proposer

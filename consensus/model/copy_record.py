@@ -1,4 +1,6 @@
-"""The copies of local volumes' data. A copy is one volume of one node's engine.
+"""The records of the copies of local volumes' data that are volumes of a node's engine.
+
+The read-only copies that follow a writer are mirrors: see volume_group.py.
 
 live        containers on its node mount it. A volume has one, and one more for each further node of a global app.
 kept        nothing mounts it any more, and no user has deleted it. It stays until a user restores or deletes it.

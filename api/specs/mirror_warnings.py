@@ -10,7 +10,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.volume_copies import is_member, list_active_users
+from consensus.queries.copy_records import is_member, list_active_users
 from consensus.queries.volume_groups import (
     can_have_pool,
     explain_unfenceable,

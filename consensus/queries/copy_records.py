@@ -5,11 +5,11 @@ from __future__ import annotations
 from consensus.log.features import VOLUME_COPIES
 from consensus.model.alert import AlertKind
 from consensus.model.backup import BackupSchedule
+from consensus.model.copy_record import REASONS, KeptCopy, LiveCopy, live_id
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.model.volume_copy import REASONS, KeptCopy, LiveCopy, live_id
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -61,7 +61,7 @@ def list_active_users(state: State, volume: str) -> list[Task]:
     return [
         task
         for task in state.list_volume_users(volume)
-        if not task.ended or (task.run in state.runs and not state.runs[task.run].status.finished)
+        if not task.is_ended_attempt or (task.run in state.runs and not state.runs[task.run].status.finished)
     ]
 
 

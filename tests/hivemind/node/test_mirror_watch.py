@@ -8,11 +8,11 @@ import pytest
 
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
-from consensus.model.volume_copy import CopyName
-from consensus.queries.volume_copies import find_live_copy
+from consensus.model.copy_record import CopyName
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group
-from hivemind.node import copy_watch
-from hivemind.observability.copy_metrics import collect_copy_metrics
+from hivemind.node import mirror_watch
+from hivemind.observability.mirror_metrics import collect_copy_metrics
 from hivemind.orchestrator import failure_alerts
 from runtime.images.needs import needs_of
 from tests.runtime.volumes.hosts import World
@@ -38,7 +38,7 @@ def watch(world, *, lag_s=1.0, **changes):
     fields = {"node_id": "b", "problem": "", "began_s": 0.0, "heard_at_s": NOW_S} | changes
     link = SimpleNamespace(delivered=lag_s and SimpleNamespace(at_s=NOW_S - lag_s), **fields)
     group = find_group(world.state, "shop/data")
-    world.feed.accepted(*copy_watch.plan(world.state, [(group, link)], NOW_S, refresh=True))
+    world.feed.accepted(*mirror_watch.plan(world.state, [(group, link)], NOW_S, refresh=True))
     return list_late(world)
 
 

@@ -14,10 +14,7 @@ from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.commands import DeleteKeptCopy, RaiseAlert, RenewCopy, ReportCopies, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.model.event import EventType
-from consensus.model.namespace import short
-from consensus.model.volume import Volume
-from consensus.model.volume_copy import (
+from consensus.model.copy_record import (
     CopyName,
     DiscardedCopy,
     FoundCopy,
@@ -29,8 +26,11 @@ from consensus.model.volume_copy import (
     live_id,
     unique_name,
 )
+from consensus.model.event import EventType
+from consensus.model.namespace import short
+from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.volume_copies import (
+from consensus.queries.copy_records import (
     describe_kept,
     describe_missing,
     find_live_copy,

@@ -9,7 +9,7 @@ import msgspec
 from hivemind.cluster import known_peers
 from hivemind.node import engine_memory
 from hivemind.node.engine_memory import EngineMemory
-from hivemind.node.run import address_before
+from hivemind.node.process import address_before
 from tests.runtime.local_cluster import FACTS
 
 
