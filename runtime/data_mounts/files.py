@@ -125,6 +125,9 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
             _replace(folder, path, content, file.mode, file.uid, file.gid)
         return differs
     if differs:
+        if not os.access(path, os.W_OK):
+            # A daemon without root cannot write its own read-only file. The mode is put back below.
+            path.chmod(file.mode | 0o200)
         descriptor = os.open(path, os.O_WRONLY)
         try:
             # The file is never empty in between: a reader sees the old or the new text, or both parts for a moment.

@@ -375,9 +375,10 @@ class ProcessEngine:
             run = replace(run, cwd=str(root if workdir == "/" else inside(root, workdir)))
         if user:
             ids = user_ids(user)
-            if os.geteuid() != 0 and ids.uid != os.geteuid():
+            if os.geteuid() == 0:
+                run = replace(run, uid=ids.uid, gid=ids.gid, groups=())
+            elif ids.uid != os.geteuid():
                 raise InvalidSpec(f"only root can run a command as another user ({user})")
-            run = replace(run, uid=ids.uid, gid=ids.gid, groups=())
         try:
             process = ProcessExec.start(run, command, tty=tty, env=env)
         except OSError as error:
