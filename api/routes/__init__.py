@@ -16,7 +16,7 @@ containers.py        containers; container_files.py: copies their files;
                      exec.py: commands in them, and connections to their ports, over a WebSocket
 services.py          services
 volumes.py           volumes; volume_data.py: their data; backup_schedules.py: their scheduled backups
-volume_mirrors.py    the copies of volumes on other nodes; volume_moves.py: moves while apps run
+volume_copies.py     the copies of volumes on other nodes; volume_moves.py: moves while apps run
 stored_dumps.py      loads a schedule's dumps in an app
 kept_copies.py       copies of volumes' data that are not in use
 domains.py           domains; certificates.py: their certificates

@@ -10,7 +10,7 @@ from api.http.errors import Conflict, Unavailable
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_mirrors import authorise_companions
+from api.routes.volume_copies import authorise_companions
 from consensus.commands import BeginHandover, CancelHandover
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume

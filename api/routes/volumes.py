@@ -16,7 +16,7 @@ from api.resources.listing import Listing
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_mirrors import Copies, FailoverMode, VolumeChanged, read_policy
+from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
 from api.specs.mirror_warnings import warn_of_policy
 from api.views.replication import make_replication
 from api.views.volume import VolumeItem, volume_item

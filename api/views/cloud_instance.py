@@ -41,7 +41,7 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
     managed: bool
     node_id: str | None
     pool: str
-    stage: str | None
+    stage: str | None = None
     message: str
 
 

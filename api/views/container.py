@@ -87,7 +87,7 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
     health: str
     restart_count: int
     message: str
-    findings: list[FindingView]
+    findings: list[FindingView] = []
     exit_code: int | None
     started_at: str | None
     finished_at: str | None

@@ -27,8 +27,8 @@ from api.routes import (
     nodes,
     roles,
     services,
+    volume_copies,
     volume_data,
-    volume_mirrors,
     volumes,
 )
 from api.routes.apps import DeployAnswer, ScaleAnswer
@@ -116,7 +116,7 @@ _BOTH: Names = {
     health.NodeHealthAnswer: "NodeHealthReport",
     health.NodeHistoryEntry: "NodeSample",
     roles.RoleUpdate: "Role",
-    volume_mirrors.VolumeChanged: "Done",
+    volume_copies.VolumeChanged: "Done",
     volume_data.DataAnswer: "VolumeData",
     volume_data.UsageAnswer: "VolumeUsage",
 }

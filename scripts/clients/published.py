@@ -1,7 +1,8 @@
 """What the released clients have: generated types keep these names, fields and types, so that old programs go on.
 
-The lists are written at a release and not edited afterwards. In `published_go.txt` and `published_python.txt` each type
-is followed by its fields; `published_methods.txt` has each operation with its method in both clients.
+No entry is ever changed. In `published_go.txt` and `published_python.txt` each type is followed by its fields;
+`published_methods.txt` has each operation with its method in both clients. A released type is added when
+tests/hivemind/client/test_released_types.py finds that the generator would break it.
 """
 
 from __future__ import annotations

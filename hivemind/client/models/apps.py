@@ -550,7 +550,7 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
     health: str
     restart_count: int
     message: str
-    findings: list[Finding]
+    findings: list[Finding] = field(default_factory=list)
     exit_code: int | None
     started_at: datetime | None
     finished_at: datetime | None

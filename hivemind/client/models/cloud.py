@@ -99,7 +99,7 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
     managed: bool
     node_id: str | None
     pool: str
-    stage: str | None
+    stage: str | None = None
     message: str
 
 

@@ -65,7 +65,7 @@ type ReplicaContainer struct {
 	Health       string     `json:"health"`
 	RestartCount int        `json:"restart_count"`
 	Message      string     `json:"message"`
-	Findings     []Finding  `json:"findings"`
+	Findings     *[]Finding `json:"findings"`
 	ExitCode     *int       `json:"exit_code"`
 	StartedAt    *time.Time `json:"started_at"`
 	FinishedAt   *time.Time `json:"finished_at"`
