@@ -27,6 +27,12 @@ from tests.consensus.random_commands import random_command
 from tests.consensus.replay import replay_in_process, replayed
 from tests.support.released import LAST_LEVEL, ROOT
 
+NOT_RECORDED = {
+    *("task_volumes", "volume_adoptions", "kept_copies", "discarded_copies", "update_snapshots", "volume_groups"),
+    *("mirror_discards", "provider_users", "export_marks", "reboots", "addresses", "image_checks", "previews"),
+    "upgrades",
+}
+"""Tables whose rows last only moments, or need more machines or servers. test_row_encoding.py generates their rows."""
 each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda path: path.name)
 
 
@@ -50,7 +56,7 @@ def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path)
     released = [name for name, table in TABLES.items() if table.level <= stored.NEWEST_LEVEL]
     for state in (in_data_dir, stored.read_backup(stored.NEWEST).state):
         assert state.feature_level == stored.NEWEST_LEVEL
-        assert [name for name in (*released, "specs") if not getattr(state, name)] == []
+        assert {name for name in (*released, "specs") if not getattr(state, name)} == NOT_RECORDED
 
 
 @pytest.mark.parametrize("seed", range(2))

@@ -4,6 +4,7 @@ make.py       creates the data with a daemon of the release; nouns.py: the rows 
 at_time.py    runs the current Hivemind with the clock at the time of the data, so that no schedule has become due
 release_1/    data of commit 4a334b3: the data directory of a one-node cluster, a backup, and API responses
 release_2/    the same of commit 0e92af48, with rows in every table of feature level 3
+release_3/    the same of commit 6de7d675, with rows in those tables of level 4 that need no second machine
 
 Each folder's fingerprint.json is the fingerprint that its release computes for the log in the data directory.
 """
@@ -18,7 +19,7 @@ from consensus.replica import snapshot
 from tests.support.archives import unpack
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
-NEWEST, NEWEST_LEVEL = RELEASES[-1], 3
+NEWEST, NEWEST_LEVEL = RELEASES[-1], 4
 
 
 def unpack_data_dir(release: Path, folder: Path) -> Path:

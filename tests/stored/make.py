@@ -35,7 +35,7 @@ READ = (
     *("/security/secrets", "/security/secrets/password/versions", "/security/policies", "/images/held"),
     *("/config-files", "/config-files/motd/versions", "/config-files/motd/content", "/certificates"),
     *("/cicd/pipelines/site", "/cicd/pipelines/site/runs", "/alert-receivers", "/silences"),
-    *("/cloud/providers", "/cloud/pools/workers"),
+    *("/cloud/providers", "/cloud/pools/workers", "/login-providers", "/apps/paused", "/volumes/ledger"),
 )
 _FINGERPRINT = """
 import json, sys, pathlib

@@ -6,6 +6,7 @@ import base64
 import io
 import json
 import tarfile
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,6 +16,7 @@ import httpx2
 
 from tests.hivemind.cloud.servers import Server, served
 from tests.hivemind.cloud.test_hetzner import Servers
+from tests.support.authenticator_app import compute_code
 from tests.support.certificates import self_signed
 from tests.support.cluster import Cluster
 from tests.support.debian_images import ADVISORIES, VULNERABLE, debian_layer
@@ -158,6 +160,24 @@ OF_LEVEL_3: tuple[tuple[str, str, dict[str, Any]], ...] = (
         },
     ),
 )
+PAUSED = {
+    "name": "paused",
+    "image": "hivemind/whoami",
+    "volumes": [{"name": "notes", "mount_path": "/notes"}],
+    "anonymous_volumes": ["/cache"],
+}
+PROVIDER = {
+    "name": "company",
+    "issuer": "https://login.invalid",
+    "client_id": "hivemind",
+    "dashboard_url": "https://hive.invalid",
+    "mappings": [{"provider_group": "ops", "group": "staff"}],
+}
+OF_LEVEL_4: tuple[tuple[str, str, dict[str, Any]], ...] = (
+    ("POST", "/deploy", PAUSED),
+    ("POST", "/volumes/create", {"name": "ledger", "copies": 2, "failover": "manual"}),
+    ("POST", "/login-providers", PROVIDER),
+)
 _OCI = "application/vnd.oci.image"
 
 
@@ -192,6 +212,7 @@ class Nouns:
         self._obtain_certificates()
         self._push_image()
         self._use_cloud()
+        self._use_level_4()
         self._wait(lambda: not self._is_busy(), "the end of the updates and of the run")
         self._ask(*LAST)
 
@@ -301,6 +322,16 @@ class Nouns:
         self._ask("POST", "/cicd/pipelines", pipeline)
         self._ask("POST", "/cicd/pipelines/site/trigger")
         self._wait(lambda: any(name == "POST /alerts" for name, _ in receiver.asked), "an alert at the receiver")
+
+    def _use_level_4(self) -> None:
+        for method, path, body in OF_LEVEL_4:
+            self._ask(method, path, body)
+        login = ("ann", "another long password")
+        made = self._ask("POST", "/auth/totp", {"password": login[1]}, auth=login)
+        self._ask("POST", "/auth/totp/confirm", {"code": compute_code(made["otpauth_url"], time.time())}, auth=login)
+        self._wait(lambda: self._ask("GET", "/apps/paused")["running_replicas"], "the replica that is stopped next")
+        self._ask("POST", "/apps/paused/stop")
+        self._wait(lambda: not self._ask("GET", "/apps/paused")["containers"], "the end of that replica")
 
     def _use_cloud(self) -> None:
         url = self._servers.enter_context(served(Servers(), self._address))

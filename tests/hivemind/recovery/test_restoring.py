@@ -112,7 +112,7 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
         assert row.issued == (None if row.source == "cluster" else before.certificates[name].issued)
     assert [version.holders for row in after.cluster_images.values() for version in row.versions] == [[]]
     assert {(row.volume, row.status) for row in after.live_copies.values()} == {
-        (name, "missing") for name in before.volumes
+        (name, "missing") for name, volume in before.volumes.items() if volume.node_id is not None
     }
     assert set(after.alerts) > set(before.alerts), "the missing volumes are announced"
 
