@@ -4,27 +4,6 @@
 engine_dir=
 engine_pid=
 engine_bridge=
-engine_packages=(docker.io docker-registry containerd runc iptables nftables iproute2 util-linux tini busybox-static
-  curl debootstrap gcc libc6-dev libnetfilter-queue-dev bind9-dnsutils wireguard-go wireguard-tools patchelf)
-
-# Installs missing packages that the engine and the lab need. Fails if one cannot be installed.
-ensure_engine_packages() {
-  local missing=() package
-  for package in "${engine_packages[@]}"; do
-    has_package "$package" || missing+=("$package")
-  done
-  # Docker may be installed from another package, such as docker-ce. Then keep it.
-  if command -v dockerd >/dev/null; then
-    mapfile -t missing < <(printf '%s\n' "${missing[@]}" | grep -vxE 'docker\.io|containerd|runc|' || true)
-  fi
-  if [ "${#missing[@]}" -gt 0 ]; then
-    apt_install "${missing[@]}" || return 1
-  fi
-  # In newer releases of Debian, the docker command is in a separate package.
-  if ! command -v docker >/dev/null && apt-cache show docker-cli >/dev/null 2>&1; then
-    apt_install docker-cli || return 1
-  fi
-}
 
 # Starts the engine and sets $engine_host to its address. If that fails, cleans up and returns 1.
 start_private_engine() {

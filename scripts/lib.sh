@@ -39,110 +39,6 @@ apt_install() {
   quietly apt-get update && quietly apt-get install -y --no-install-recommends "$@"
 }
 
-# Installs Go if it is missing and can be installed. Fails if Go is not available.
-ensure_go() {
-  command -v go >/dev/null || { can_apt_install && apt_install golang-go; }
-}
-
-# Sets $trivy to the path of Trivy: the installed one, or else conda-forge's, where micromamba can install it. Fails if
-# there is none.
-ensure_trivy() {
-  local place=$root/.venv-trivy
-  trivy=$(command -v trivy) && return
-  trivy=$place/bin/trivy
-  [ -x "$trivy" ] && return
-  command -v micromamba >/dev/null || return
-  say "installing Trivy into $place"
-  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge trivy=0.70
-}
-
-# Sets $traefik to the path of conda-forge's Traefik, where micromamba can install it. Fails otherwise.
-ensure_traefik() {
-  local place=$root/.venv-traefik
-  traefik=$place/bin/traefik
-  [ -x "$traefik" ] && return
-  command -v micromamba >/dev/null || return
-  say "installing Traefik into $place"
-  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge traefik=3.7
-}
-
-# Sets $gitea to the path of conda-forge's Gitea, where micromamba can install it. Fails otherwise.
-ensure_gitea() {
-  local place=$root/.venv-gitea
-  gitea=$place/bin/gitea
-  [ -x "$gitea" ] && return
-  command -v micromamba >/dev/null || return
-  say "installing Gitea into $place"
-  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge gitea=1.25
-}
-
-# Sets $compose to the path of conda-forge's docker compose, where micromamba can install it. Fails otherwise.
-ensure_compose() {
-  local place=$root/.venv-compose
-  compose=$place/bin/docker-compose
-  [ -x "$compose" ] && return
-  command -v micromamba >/dev/null || return
-  say "installing docker compose into $place"
-  quietly micromamba create --yes --quiet --prefix "$place" --channel conda-forge docker-compose=5.5
-}
-
-# Installs Debian's Prometheus and Alertmanager, but not under systemd, which would start their services. Fails if they
-# are not available.
-ensure_prometheus() {
-  command -v prometheus >/dev/null && command -v prometheus-alertmanager >/dev/null && return
-  [ ! -d /run/systemd/system ] && can_apt_install && apt_install prometheus prometheus-alertmanager
-}
-
-# Installs qemu, for the soaks with virtual machines. Fails if it is not available.
-ensure_qemu() {
-  command -v qemu-system-x86_64 >/dev/null && command -v qemu-img >/dev/null && command -v mkfs.ext4 >/dev/null && return
-  can_apt_install && apt_install qemu-system-x86 qemu-utils e2fsprogs
-}
-
-# Installs Git LFS. Fails if it is not available.
-ensure_git_lfs() {
-  command -v git-lfs >/dev/null || { can_apt_install && apt_install git-lfs; }
-}
-
-# Installs the programs of btrfs. Fails if they are not available.
-ensure_btrfs() {
-  command -v btrfs >/dev/null || { can_apt_install && apt_install btrfs-progs; }
-}
-
-# Installs keepalived, whose service does not start without a configuration. Fails if it is not available.
-ensure_keepalived() {
-  command -v keepalived >/dev/null || [ -x /usr/sbin/keepalived ] || { can_apt_install && apt_install keepalived; }
-}
-
-# Installs HAProxy, but not under systemd, which would start its service. Fails if it is not available.
-ensure_haproxy() {
-  command -v haproxy >/dev/null || [ -x /usr/sbin/haproxy ] ||
-    { [ ! -d /run/systemd/system ] && can_apt_install && apt_install haproxy; }
-}
-
-# Installs the servers that tests run in containers, but not under systemd, which would start them. Fails if they are not
-# available.
-ensure_servers() {
-  local missing=()
-  command -v nginx >/dev/null || missing+=(nginx)
-  command -v redis-server >/dev/null || missing+=(redis-server)
-  [ -x /usr/bin/sqlite3 ] || missing+=(sqlite3)
-  compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || missing+=(postgresql)
-  [ -x /usr/sbin/mariadbd ] || missing+=(mariadb-server)
-  [ "${#missing[@]}" -eq 0 ] || { [ ! -d /run/systemd/system ] && can_apt_install && apt_install "${missing[@]}"; }
-}
-
-# Installs Chromium, for the tests of the dashboard. Fails if it is not available.
-ensure_chromium() {
-  command -v chromium >/dev/null || command -v chromium-browser >/dev/null || command -v google-chrome >/dev/null ||
-    { can_apt_install && apt_install chromium; }
-}
-
-# Installs cloud-init, but not under systemd, which would run it at the next boot. Fails if it is not available.
-ensure_cloud_init() {
-  command -v cloud-init >/dev/null || { [ ! -d /run/systemd/system ] && can_apt_install && apt_install cloud-init; }
-}
-
 # Sets $tsc and $biome to TypeScript's compiler and to a linter, which check the dashboard's scripts. Fails without npm.
 ensure_script_checks() {
   local releases="typescript@7.1.2 @biomejs/biome@2.6.11" place=$root/.venv-scripts
@@ -153,18 +49,6 @@ ensure_script_checks() {
   mkdir -p "$place"
   # shellcheck disable=SC2086
   quietly npm install --prefix "$place" --no-save --no-audit --no-fund $releases && printf '%s' "$releases" >"$place/.installed"
-}
-
-# Installs Pebble, an ACME server for tests. Fails if it is not available.
-ensure_pebble() {
-  command -v pebble >/dev/null || { can_apt_install && apt_install pebble; }
-}
-
-# Installs lego and the DNS server Knot, but not under systemd, which would start its service. Fails if they are not
-# available.
-ensure_lego() {
-  command -v lego >/dev/null && { command -v knotd >/dev/null || [ -x /usr/sbin/knotd ]; } && return
-  [ ! -d /run/systemd/system ] && can_apt_install && apt_install lego knot
 }
 
 find_python() {

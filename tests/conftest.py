@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Any
 
 import hypothesis
 import pytest
+import structlog
 from xdist.scheduler import LoadScopeScheduling
 
 from consensus.replica import fingerprint, snapshot
@@ -35,6 +35,7 @@ from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
 from tests.support.steady_clock import run_steadily
 from tests.support.stray_cancellation import StrayCancellation
+from tests.support.tiers import TIERS, Tiers
 from tests.support.trivy import why_no_trivy
 
 DOCKER_HOST_VARIABLE = "HIVEMIND_TEST_DOCKER_HOST"
@@ -44,15 +45,26 @@ _ANYWHERE = ("tests/e2e/test_host_networks.py", "tests/e2e/test_machines.py")
 """Files in them whose tests start labs of their own."""
 _STEADY = ("tests/api", "tests/consensus", "tests/hivemind", "tests/membership", "tests/runtime", "tests/support")
 """Folders of tests that run both sides of what they test, client and server or all nodes, in one process."""
-_FIRST = ("tests/e2e", "tests/integration", "tests/faults", "tests/dashboard", "tests/conformance", "tests/clients")
+_FIRST = (
+    "tests/e2e",
+    "tests/integration",
+    "tests/faults",
+    "tests/dashboard",
+    "tests/conformance",
+    "tests/clients",
+    "tests/tidy",
+    "tests/sim",
+)
 # Each run tries the same examples; `--hypothesis-profile=default` tries new ones. How long one takes says what else the
 # machine does, hence no deadline, and no limit for making it.
 hypothesis.settings.register_profile(
     "hivemind", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )
 hypothesis.settings.load_profile("hivemind")
-_NOT_RUN = pytest.StashKey[dict[str, list[str]]]()
-_LEFT_OUT = "left_out"
+# By default, structlog draws each traceback with rich and all local variables, which takes up to seconds.
+*_processors, _ = structlog.get_config()["processors"]
+_renderer = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
+structlog.configure(processors=[*_processors, _renderer])
 _FAILED = pytest.StashKey[bool]()
 _MEASURED = "measured"
 
@@ -61,7 +73,7 @@ def why_no_docker() -> str | None:
     """Why tests marked `docker` cannot run here; None if they can."""
     docker_host = os.environ.get(DOCKER_HOST_VARIABLE)
     if not docker_host:
-        return f"no Docker engine ({DOCKER_HOST_VARIABLE} is not set; scripts/test sets it)"
+        return f"no Docker engine ({DOCKER_HOST_VARIABLE} is not set; scripts/test --full sets it)"
     engine = EngineApi(docker_host)
     if not engine.answers():
         return f"no Docker engine answers at {docker_host}"
@@ -72,35 +84,41 @@ def why_no_docker() -> str | None:
     return None
 
 
-# ---- tests that cannot run here are left out, and named at the end
+# ---- which tests run
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=list(TIERS), help="run only the tests of this tier (default: all)")
     parser.addoption(
-        "--require-docker",
-        action="store_true",
-        help="fail if tests that need Docker, the lab or Go cannot run here",
+        "--require-all", "--require-docker", action="store_true", help="fail if chosen tests cannot run on this machine"
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    requirements = {
+        "browser": ("Chromium", why_no_browser),
+        "btrfs": ("root, btrfs and loop devices", why_no_btrfs),
+        "docker": ("a Docker engine", why_no_docker),
+        "gitea": ("Gitea", why_no_gitea),
+        "go": ("Go and unshare", why_no_go),
+        "haproxy": ("HAProxy and root", why_no_haproxy),
+        "keepalived": ("keepalived and root", why_no_keepalived),
+        "lab": ("root and Linux namespaces, for several hosts with an engine each", why_no_lab),
+        "lego": ("lego and Knot DNS", why_no_lego),
+        "pebble": ("Pebble, an ACME server", why_no_pebble),
+        "prometheus": ("Prometheus", why_no_prometheus),
+        "trivy": ("Trivy", why_no_trivy),
+    }
+    for marker, (what, _) in requirements.items():
+        config.addinivalue_line("markers", f"{marker}: needs {what}")
+    config.pluginmanager.register(Tiers(config, {marker: explain for marker, (_, explain) in requirements.items()}))
     config.pluginmanager.register(OrderlyEnd())
     config.pluginmanager.register(StrayCancellation())
     config.pluginmanager.register(RareCollections())
-    config.addinivalue_line("markers", "browser: needs Chromium (scripts/test installs it where it can)")
-    config.addinivalue_line("markers", "btrfs: needs root, btrfs and loop devices (scripts/test installs btrfs-progs)")
-    config.addinivalue_line("markers", "gitea: needs Gitea (scripts/test installs it for the soaks where it can)")
-    config.addinivalue_line("markers", "go: needs Go and unshare (scripts/test installs golang-go where it can)")
-    config.addinivalue_line("markers", "trivy: needs Trivy (scripts/test installs it where it can)")
-    config.addinivalue_line("markers", "haproxy: needs HAProxy and root (scripts/test installs it where it can)")
-    config.addinivalue_line("markers", "keepalived: needs keepalived and root (scripts/test installs it where it can)")
-    config.addinivalue_line("markers", "pebble: needs Pebble, an ACME server (scripts/test installs it where it can)")
-    config.addinivalue_line("markers", "lego: needs lego and Knot DNS (scripts/test installs them where it can)")
-    config.addinivalue_line("markers", "prometheus: needs Prometheus (scripts/test installs it where it can)")
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     for item in items:
         if "btrfs_pool" in getattr(item, "fixturenames", ()):
             item.add_marker("btrfs")
@@ -110,64 +128,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.nodeid.startswith(_STEADY) and inspect.iscoroutinefunction(getattr(item, "obj", None)):
             item.add_marker(pytest.mark.trio(run=run_steadily), append=False)
-    # Only what `-m` and `-k` have selected can be missed: the suite does not install the programs of soaks.
     yield
-    _leave_out_unrunnable(config, items)
 
 
-def _leave_out_unrunnable(config: pytest.Config, items: list[pytest.Item]) -> None:
-    not_run = config.stash.setdefault(_NOT_RUN, {})
-    by_marker = defaultdict[str, list[pytest.Item]](list)
-    for item in items:
-        for name in {mark.name for mark in item.iter_markers()}:
-            by_marker[name].append(item)
-    for marker, why_not in (
-        ("docker", why_no_docker),
-        ("lab", why_no_lab),
-        ("btrfs", why_no_btrfs),
-        ("gitea", why_no_gitea),
-        ("go", why_no_go),
-        ("browser", why_no_browser),
-        ("trivy", why_no_trivy),
-        ("prometheus", why_no_prometheus),
-        ("pebble", why_no_pebble),
-        ("lego", why_no_lego),
-        ("haproxy", why_no_haproxy),
-        ("keepalived", why_no_keepalived),
-    ):
-        reason = why_not() if by_marker[marker] else None
-        if reason is None:
-            continue
-        marked = [item for item in items if item.get_closest_marker(marker)]
-        config.hook.pytest_deselected(items=marked)
-        items[:] = [item for item in items if item not in marked]
-        not_run[reason] = [item.nodeid for item in marked]
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_testnodedown(node: Any) -> None:
-    """What a worker left out is named by the run as a whole; every worker leaves out the same."""
-    node.config.stash[_NOT_RUN] = node.workeroutput.get(_LEFT_OUT, {})
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    for reason, names in config.stash.get(_NOT_RUN, {}).items():
-        terminalreporter.section(f"{len(names)} not run: {reason}", sep="-")
-        for name in names:
-            terminalreporter.line(name)
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if figures := [line for name, line in recorded(terminalreporter) if name == _MEASURED]:
         terminalreporter.section("measured", sep="-")
         for line in figures:
             terminalreporter.line(line)
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
-    left_out = session.config.stash.get(_NOT_RUN, {})
-    if (worker := getattr(session.config, "workeroutput", None)) is not None:
-        worker[_LEFT_OUT] = left_out
-    if left_out and session.config.getoption("--require-docker"):
-        session.exitstatus = exitstatus or pytest.ExitCode.TESTS_FAILED
 
 
 # ---- tests that share a cluster run one after the other, in one worker, and begin before all others
@@ -204,7 +172,7 @@ def docker_host() -> str:
     """Address of a Docker engine that has `busybox:local`. A test that uses it is marked `docker`."""
     docker_host = os.environ.get(DOCKER_HOST_VARIABLE)
     if not docker_host:
-        pytest.fail(f"{DOCKER_HOST_VARIABLE} is not set: mark the test `docker`, and run it by scripts/test")
+        pytest.fail(f"{DOCKER_HOST_VARIABLE} is not set: mark the test `docker`, and run it by scripts/test --full")
     engine = EngineApi(docker_host)
     if not engine.has_image(BUSYBOX_IMAGE):
         engine.load_image(busybox_archive())
@@ -220,7 +188,7 @@ def btrfs_pool(tmp_path: Path) -> Iterator[PoolMaker]:
 
 @pytest.fixture(scope="module")
 def gitea() -> Iterator[Gitea]:
-    """A real Gitea on loopback, which the tests of a file share. It marks them `gitea`; mark them `soak`, too."""
+    """A real Gitea on loopback, which the tests of a file share. It marks them `gitea`."""
     with run_gitea() as server:
         yield server
 

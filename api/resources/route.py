@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
+from functools import cache
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
@@ -114,9 +115,7 @@ class RouteTable(Generic[C]):
     def __init__(self, routes: Iterable[Route[C]]) -> None:
         self.routes = check(routes)
         self.needs = tuple(dict.fromkeys(route.need for route in self.routes if route.access > Access.SELF))
-        self._patterns = [
-            (route, re.compile(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", route.path))) for route in self.routes
-        ]
+        self._patterns = [(route, _compile_path(route.path)) for route in self.routes]
 
     def find(self, method: str, path: str) -> tuple[Route[C], dict[str, str]] | None:
         """Return the route and the variables of `path`, which is below ``/api`` and without a query.
@@ -127,6 +126,11 @@ class RouteTable(Generic[C]):
             if route.method == method and (match := pattern.fullmatch(path)):
                 return route, match.groupdict()
         return None
+
+
+@cache
+def _compile_path(path: str) -> re.Pattern[str]:
+    return re.compile(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", path))
 
 
 def _names_permission(text: str) -> bool:

@@ -80,7 +80,7 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @property
     def task_spec(self) -> AppSpec:
         """The spec of its tasks, as nodes read it."""
-        return AppSpec(replicas=0, **{field.name: getattr(self, field.name) for field in fields(WorkloadSpec)})
+        return AppSpec(replicas=0, **{name: getattr(self, name) for name in WorkloadSpec.__struct_fields__})
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from super().problems()

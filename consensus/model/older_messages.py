@@ -41,7 +41,7 @@ def _read_closed_ports(message: str) -> TaskFinding:
     ports = tuple((int(first), int(last or first)) for first, last in re.findall(r"([0-9]+)(?:-([0-9]+))?", closed))
     _, has_others, others = message.partition("; it listens on ")
     listens_elsewhere = bool(has_others) and not message.endswith("; it listens on no TCP port")
-    listening = tuple(map(int, re.findall(r"\b([0-9]{1,5})(?= only | of the node |, | and |$)", others)))
+    listening = tuple(map(int, re.findall(r"\b([0-9]{1,5})(?= only | of the node |, | and |\Z)", others)))
     if " yet; " in message:
         return TaskFinding(FindingKind.SLOW_START, ports, listening)
     return TaskFinding(FindingKind.WRONG_PORT if listens_elsewhere else FindingKind.CLOSED_PORT, ports, listening)

@@ -13,8 +13,7 @@ import click
 
 from hivemind.client import ApiError, ClientError, ServerUnreachable, UntrustedServer
 from hivemind.exception_groups import first_error
-from hivemind.terminal.exit_codes import Exit
-from hivemind.terminal.remarks import warn_only_once
+from hivemind.terminal.remarks import Exit, warn_only_once
 
 LIST_NAMESPACES = "hivemind.list_namespaces"
 """The key in click's `meta` of a function that returns the names of the cluster's namespaces, to explain errors."""

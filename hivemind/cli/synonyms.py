@@ -14,7 +14,7 @@ from hivemind.cli.compat.commands import Meaning, translate_habit
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.connection.session import TYPED
 from hivemind.cli.exits import ExitCodes, report
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
 """Verbs of one meaning. A group has at most one of a line, and the others mean it."""

@@ -113,8 +113,8 @@ def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
         yield (
             f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may have"
             f" changed them: {_name_files(top, report.conflicts)}. To replace them by yours, run"
-            f" `{_make_command(edits.orders, '--overwrite', top, report.conflicts)}`; to copy only your other edits, run"
-            f" `{_make_command(edits.orders, '--keep', top, report.conflicts)}`"
+            f" `{_make_command(edits.orders, '--overwrite', top, report.conflicts)}`; to copy only your other"
+            f" edits, run `{_make_command(edits.orders, '--keep', top, report.conflicts)}`"
         )
     if report.left:
         yield (

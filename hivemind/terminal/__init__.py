@@ -1,12 +1,11 @@
 """Prints for people and programs: tables, JSON, YAML, templates, progress and warnings.
 
-exit_codes.py     the exit codes of commands
 go_template.py    kubectl's ``-o go-template``: templates in Go's language, with the functions of kubectl
 json_path.py      kubectl's ``-o jsonpath`` and ``-o custom-columns``
 printing.py       prints answers: tables for people, JSON and YAML for programs
 progress.py       progress on standard error: a bar on a terminal, otherwise a line for each change
 readable.py       sizes, times and ports as people read them
-remarks.py        remarks and warnings on standard error
+remarks.py        remarks and warnings on standard error, and exit codes
 table.py          text in columns, aligned by the width of characters in terminals
 terminal_text.py  keeps the text of charts, logs and other users from controlling the terminal
 """

@@ -1,7 +1,8 @@
-"""Remarks and warnings on standard error."""
+"""How a command tells that something is amiss: remarks and warnings on standard error, and its exit code."""
 
 from __future__ import annotations
 
+import enum
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -9,9 +10,20 @@ from contextvars import ContextVar
 
 import click
 
-from hivemind.terminal.exit_codes import Exit
-
 _warned: ContextVar[set[str] | None] = ContextVar("warned", default=None)
+
+
+class Exit(enum.IntEnum):
+    GENERAL = 1
+    USAGE = 2
+    CONNECTION = 3
+    AUTHENTICATION = 4
+    PERMISSION = 5
+    NOT_FOUND = 6
+    CONFLICT = 7
+    INTERRUPTED = 130
+    VULNERABLE = 8
+    """Of `image scan`."""
 
 
 def print_remark(text: str) -> None:

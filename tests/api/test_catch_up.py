@@ -67,6 +67,7 @@ async def send(world: World, headers: dict[str, str], route: Any, path: str, bod
     return response.status_code, content if route.reads else content.get("error")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", ["admin", "nora"])
 @pytest.mark.parametrize("has_received", [True, False], ids=["not applied", "not received"])
 async def test_every_route_responds_as_with_a_current_replica(user: str, has_received: bool) -> None:

@@ -18,7 +18,8 @@ from graphql import get_named_type, is_object_type, is_required_argument
 from api.catalog import all_routes
 from api.graphql.schema import schema
 from api.routes.nouns import NOUNS
-from consensus.log.features import LEVEL, _find_structs
+from consensus.log.features import LEVEL
+from consensus.log.struct_fields import find_structs
 from consensus.model.mount_passwords import hide_passwords
 from consensus.queries import sealed
 from tests.api.conftest import NOW_S, Client, World
@@ -231,7 +232,7 @@ def test_every_text_field_of_a_request_has_a_case_or_is_public() -> None:
         for route in routes:
             if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", route.name), request):
                 marked |= set(list_marked_fields(msgspec.convert(body, route.body)))
-    kinds = inside(*(kind for route in routes for kind in _find_structs(route.body)))
+    kinds = inside(*(kind for route in routes for kind in find_structs(route.body)))
     fields = {name_field(kind, f.name) for kind in kinds for f in msgspec.structs.fields(kind) if has_text(f.type)}
     public = set(re.sub("#.*", "", Path(__file__).with_name("public_fields.txt").read_text()).split())
     undecided = {field for field in fields - marked - public if field.partition(".")[2] not in public}

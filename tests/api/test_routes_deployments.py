@@ -42,6 +42,7 @@ async def test_a_deployment_responds_as_in_the_api_reference(admin: Any, world: 
         "current_replicas": 0,
         "target_replicas": 3,
         "message": "Not executed yet",
+        "awaits": None,
     }
     assert await admin.send("POST", f"/deployments/{deployment_id}/execute") == (
         200,

@@ -5,10 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import asdict, replace
 
 from consensus.commands import ReportConditions
 from consensus.log.features import LEVEL
 from consensus.model.node import ConditionKind, NodeCondition
+from consensus.queries.awaited_ports import AwaitedPorts
+from runtime.health.port_verdict import PortJudge, PortTarget
 from tests.api.conftest import NOW_S, World
 from tests.api.test_scopes import scoped
 from tests.hivemind.certificates.making import made
@@ -127,3 +130,24 @@ async def test_the_problem_of_a_deleted_domain_concerns_no_other(admin: Any, wor
     await closed(world, "gone.example.com: route /admin is left out: haproxy refuses it")
     (node,) = (await admin.get("/domains/plain.example.com"))["by_node"]
     assert node["reason"] == "app 'web' has no replica that serves"
+
+
+async def test_a_route_to_the_ninth_closed_port_has_no_replica_that_serves(admin: Any, world: World) -> None:
+    """The message names eight ports. The replica keeps the requests of its other routes."""
+    shut = range(9000, 9018, 2)
+    routes = [{"domain": f"p{port}.test", "port": port} for port in (80, *shut)]
+    (task_id,) = await world.deploy(replicas=1, ports=[{"container_port": port} for port in (80, *shut)], routes=routes)
+    ports = AwaitedPorts(replica="web-1", tcp=frozenset(shut), is_routed=True)
+    verdict = PortJudge(PortTarget(ports, "10.244.1.2", {}), serves=True, age_s=60, now_s=0).judge(0)
+    assert "9016" not in verdict.message
+    await world.report(task_id, replace(world.fsm.state.tasks[task_id].status, **asdict(verdict)))
+    domains = [await admin.get(f"/domains/{route['domain']}") for route in routes]
+    assert [domain["routes"][0]["serving_replicas"] for domain in domains] == [1] + [0] * 9
+
+
+async def test_the_reason_of_a_closed_domain_does_not_depend_on_its_wording(admin: Any, world: World) -> None:
+    routes = [{"domain": name, "tls": "off"} for name in ("open.test", "shut.test")]
+    await world.deploy(ports=[{"container_port": 80}], routes=routes)
+    condition = NodeCondition(kind=ConditionKind.DOMAINS_CLOSED, message="any words", domains={"shut.test": "no user"})
+    await world.propose(ReportConditions("node-1", boot_id="b1", conditions=(condition,)))
+    assert [(await admin.get(f"/domains/{route['domain']}"))["answering_nodes"] for route in routes] == [1, 0]

@@ -225,6 +225,7 @@ async def test_services_have_the_names_that_they_have_on_networks_of_docker(admi
     assert (await admin.get("/apps/db?namespace=shop"))["aliases"] == ["shop_db", "data", "mysql"]
 
 
+@pytest.mark.slow
 async def test_long_chains_and_ranges_of_ports(admin: Any) -> None:
     """As those of media servers. Checks of each port against all others took 20 s."""
     chain = {f"s{i}": {"image": "x", "depends_on": {f"s{i + 1}": {}}} for i in range(1100)}

@@ -13,7 +13,7 @@ A test runs the same projects under docker compose and on a cluster of one node.
 changes, a restart and a power cut, and compares what their containers see and keep. Of {all} behaviours, {same} are the
 same. A deploy and `stack diff` state each of the others before anything changes.
 
-`./scripts/test -n 0 -m soak tests/compared` runs the test, and `python -m tests.compared.table` writes this page.
+`./scripts/test --soak tests/compared` runs the test, and `python -m tests.compared.table` writes this page.
 [Compose files](compose.md) has the differences that come with several nodes.
 """
 

@@ -24,7 +24,7 @@ PROJECTS = read_projects()
 def sides(tmp_path_factory) -> Iterator[tuple[Side, Side]]:
     program = os.environ.get("HIVEMIND_TEST_COMPOSE")
     if not program:
-        pytest.fail("HIVEMIND_TEST_COMPOSE is not set: `scripts/test -m soak` sets it where micromamba is installed")
+        pytest.fail("HIVEMIND_TEST_COMPOSE is not set: `scripts/test --soak` sets it where micromamba is installed")
     with Lab(1) as one, Lab(1) as other, LabCluster(other, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield (
             ComposeSide(one.host(1), tmp_path_factory.mktemp("compose"), program),

@@ -13,7 +13,7 @@ from tests.e2e.lab_cluster import NOT_YET, LabCluster
 from tests.lab.lab import Lab
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.soak, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.timeout(900)]
 APP = {
     "name": "db",
     "image": "busybox:local",

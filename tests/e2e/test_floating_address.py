@@ -33,7 +33,6 @@ ROUTES = [{"domain": DOMAIN, "tls": "off", "port": 80}]
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.haproxy,
-    pytest.mark.soak,
     pytest.mark.keepalived,
     pytest.mark.timeout(600 + 120 * ROUNDS),
 ]
@@ -81,12 +80,14 @@ def summarise(what: str, times_s: list[float]) -> None:
     print(f"{what}: median {median(times_s):.1f} s, at most {max(times_s):.1f} s, of {len(times_s)}", flush=True)
 
 
-@pytest.mark.parametrize("hosts", [2, 3])
-def test_the_holder_loses_power(tmp_path: Path, hosts: int) -> None:
+@pytest.mark.parametrize(
+    ("hosts", "rounds"), [(2, 1), *(pytest.param(hosts, ROUNDS, marks=pytest.mark.soak) for hosts in (2, 3))]
+)
+def test_the_holder_loses_power(tmp_path: Path, hosts: int, rounds: int) -> None:
     """Every other time, the holder leads. Of two nodes, the survivor then has no quorum."""
     with open_shop(tmp_path, hosts) as (site, clients):
         gaps_s = []
-        for round_ in range(ROUNDS):
+        for round_ in range(rounds):
             holder = site.wait_holder()
             node = site.cluster.node(holder)
             if hosts > 2 and (leader(site.cluster) is node) != (round_ % 2 == 0):
@@ -107,6 +108,7 @@ def test_the_holder_loses_power(tmp_path: Path, hosts: int) -> None:
 
 
 @pytest.mark.parametrize("hosts", [2, 3])
+@pytest.mark.soak
 def test_a_drain_of_the_holder_fails_no_request(tmp_path: Path, hosts: int) -> None:
     with open_shop(tmp_path, hosts) as (site, clients):
         began_s = time.monotonic()
@@ -124,6 +126,7 @@ def test_a_drain_of_the_holder_fails_no_request(tmp_path: Path, hosts: int) -> N
 
 
 @pytest.mark.parametrize("hosts", [2, 3])
+@pytest.mark.soak
 def test_one_holder_remains_after_a_partition(tmp_path: Path, hosts: int) -> None:
     """The client reaches both sides, so it has to learn which of the two has kept the address."""
     with open_shop(tmp_path, hosts) as (site, clients):
@@ -181,6 +184,7 @@ fi
 
 @pytest.mark.btrfs
 @pytest.mark.skipif(why_no_databases() is not None, reason=why_no_databases() or "")
+@pytest.mark.soak
 def test_a_stack_with_a_database_outlives_each_machine(tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(STACK)
     (tmp_path / "orders.sh").write_text(ORDERS)
@@ -239,6 +243,7 @@ def check_api(site: FloatingSite, address: str, holder: int) -> None:
 
 
 @pytest.mark.parametrize("binds_one", [False, True])
+@pytest.mark.soak
 def test_everything_answers_at_the_address_on_each_holder(tmp_path: Path, binds_one: bool) -> None:
     with open_floating_site(tmp_path, hosts=2, binds_one=binds_one) as site, site.plug_neighbour() as from_neighbour:
         cluster, addresses = site.cluster, (site.address4, site.address6)

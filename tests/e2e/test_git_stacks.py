@@ -19,7 +19,7 @@ from tests.support.images import BUSYBOX_IMAGE
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.haproxy, pytest.mark.gitea, pytest.mark.soak]
+pytestmark = [pytest.mark.lab, pytest.mark.haproxy, pytest.mark.gitea]
 
 PATIENCE_S = 300.0
 DOCKERFILE = f"""
@@ -128,6 +128,18 @@ class Site:
         wait_until(is_everywhere, PATIENCE_S, f"{page!r} at {domain}", errors=(OSError, HTTPException), poll_s=1.0)
 
 
+def test_a_push_is_deployed_and_its_commit_gets_the_status(cluster, server):
+    site = Site(cluster, server, "news")
+    first = site.repository.push("One", {"compose.yaml": site.compose, "Dockerfile": DOCKERFILE, "page": "one"})
+    source = ["--repository", site.repository.url, "--repository-secret", "token", "--commit-status", "gitea"]
+    site.run("stack", "deploy", "news", *source)
+    site.add_webhook()
+    site.wait_for_status(first, "success")
+    site.wait_for_status(site.repository.push("Two", {"page": "two"}), "success")
+    site.wait_for_page("news.test", "two")
+
+
+@pytest.mark.soak
 def test_a_stack_follows_pushes_and_survives_broken_ones(cluster, server, figure):
     site = Site(cluster, server, "shop")
     repository, push = site.repository, site.repository.push
@@ -179,6 +191,7 @@ def test_a_stack_follows_pushes_and_survives_broken_ones(cluster, server, figure
     assert site.get("/stacks/shop")["source"]["drifted"]
 
 
+@pytest.mark.soak
 def test_a_pull_request_has_a_preview_until_its_merge(cluster, server, figure):
     site = Site(cluster, server, "blog")
     repository, push = site.repository, site.repository.push

@@ -19,7 +19,7 @@ from tests.lab.disks import System, run_inside
 from tests.lab.virtual import VirtualLab, why_no_virtual_machines
 from tests.tidy.sources import PACKAGES
 
-pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.virtual, pytest.mark.timeout(3600)]
 
 TESTS = (
     "tests/runtime/volumes/fence/test_kernel.py",

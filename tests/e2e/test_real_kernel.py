@@ -26,7 +26,7 @@ from tests.lab.virtual import VirtualLab, VirtualMachine, why_no_virtual_machine
 from tests.support.docker_registry import DockerRegistry
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.virtual, pytest.mark.timeout(3600)]
 
 WAIT_S = 600
 DOMAIN = "shop.test"

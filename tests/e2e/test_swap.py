@@ -14,7 +14,7 @@ from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
 from tests.e2e.installed import break_on, install, open_cluster, pack_checkout, pack_release, vary
 from tests.lab.commands import LabError
-from tests.support.released import RELEASES
+from tests.support.released import LAST_RELEASE
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
@@ -44,7 +44,7 @@ def programs(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def lab(programs):
-    with open_cluster(2, pack_release(programs, RELEASES[3])) as lab:
+    with open_cluster(2, pack_release(programs, LAST_RELEASE)) as lab:
         lab.machine(1).shell("hivemind run --name web --replicas 2 busybox sleep 3600")
         yield lab
 

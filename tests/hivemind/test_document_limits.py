@@ -167,6 +167,7 @@ COMPOSE: dict[str, Callable[[], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", COMPOSE)
 def test_a_compose_project_that_grows_is_refused(kind: str) -> None:
     assert_refused(COMPOSE[kind])
@@ -219,6 +220,7 @@ MANIFESTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", MANIFESTS)
 def test_manifests_that_grow_are_refused(kind: str) -> None:
     assert_refused(lambda: translate_manifests(MANIFESTS[kind], "default"))

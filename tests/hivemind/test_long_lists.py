@@ -96,6 +96,7 @@ async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractCon
         return work()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", FIELDS)
 async def test_the_lines_that_run_grow_no_faster_than_the_list(field: str, monkeypatch) -> None:
     """Each further 35 items add the same work. A loop over all pairs would add 35 * 35 lines more each time."""

@@ -94,6 +94,7 @@ def serve_good(state):
     return {each for each in done if "good" in each}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [AppSpec, JobSpec, BackupSpec, PipelineSpec])
 def test_no_field_of_one_object_stops_the_work_for_the_others(kind):
     expected, reported = serve_good(make_cluster()), set()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -40,7 +39,7 @@ assert not waiting.is_alive()
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a network namespace")
+@pytest.mark.needs("root")
 def test_the_address_of_a_network_card_is_found_without_a_default_route(tmp_path: Path) -> None:
     """`test-br0` is a bridge above a card, and `docker0` one above a container's link."""
     for folder in ("test-card/device", "test-br0/lower_test-card", "docker0/lower_veth1"):

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx2
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.conformance.cases import by_heading
 from tests.conformance.shapes import Allowed, differences
 from tests.hivemind.cloud.ec2 import ec2

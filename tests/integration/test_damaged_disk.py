@@ -3,7 +3,7 @@
 The node must either start with its complete state, or end with a message that names the file and the remedy. The other
 nodes must not be affected. With the original files, the node must work as before.
 
-    ./scripts/test tests/integration/test_damaged_disk.py -m soak -n 0
+    ./scripts/test --soak tests/integration/test_damaged_disk.py
 """
 
 from __future__ import annotations

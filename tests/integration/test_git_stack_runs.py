@@ -12,7 +12,7 @@ from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.docker, pytest.mark.soak]
+pytestmark = pytest.mark.docker
 
 _SLEEP = "trap 'exit 0' TERM; sleep 600 & wait"
 _DOCKERFILE = f"FROM {BUSYBOX_IMAGE}\nCOPY word /word\nCMD {_SLEEP}\n"
@@ -110,6 +110,7 @@ def site(docker_host, tmp_path_factory) -> Iterator[Site]:
             yield Site(cluster, client, git)
 
 
+@pytest.mark.soak
 def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
     site.ask("POST", "/security/secrets/create", {"name": "word", "namespace": "shop", "value": "s3cret-word\n"})
     site.follow("shop", secret_variables={"PASSWORD": "word"})
@@ -182,6 +183,7 @@ def test_a_chart_is_installed_and_upgraded(site):
     assert site.get_app("chart", "web")["env"]["WORD"] == "default"
 
 
+@pytest.mark.soak
 def test_a_member_of_a_tenant_deploys_until_they_are_removed(site):
     login = {"username": "joe", "password": "a long enough phrase"}
     site.ask("POST", "/tenants", {"name": "team", "namespaces": ["team"]})
@@ -197,6 +199,7 @@ def test_a_member_of_a_tenant_deploys_until_they_are_removed(site):
     assert (run["status"], "the stack's owner" in run["message"]) == ("failed", True), run
 
 
+@pytest.mark.soak
 def test_a_deploy_is_finished_after_its_daemon_was_killed(site):
     def kill_in_rollout(place):
         wait_until(lambda: site.get_app("crash", "web")["deployment_id"], 90.0, "the rollout", poll_s=0.1)

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.conformance.cases import by_heading
 from tests.conformance.shapes import Allowed, differences
 from tests.hivemind.manual.followed import pages

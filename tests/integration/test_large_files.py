@@ -1,6 +1,6 @@
 """How long large files hold the event loops: a compose file with 200 services, and the index of a chart repository.
 
-./scripts/test -n 0 -m soak tests/integration/test_large_files.py
+./scripts/test --soak tests/integration/test_large_files.py
 """
 
 from __future__ import annotations

@@ -18,15 +18,15 @@ from tests.support.apps import deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.leaders import catch_up, wait_all_voting
-from tests.support.released import RELEASES, released_program
+from tests.support.released import LAST_RELEASE, released_program
 
-pytestmark = [pytest.mark.soak, pytest.mark.docker]
+pytestmark = pytest.mark.docker
 _NAMES = (f"made-{number}" for number in itertools.count())
 
 
 @pytest.mark.timeout(1200)
 def test_all_nodes_use_each_other_in_each_mix_of_versions(docker_host: str, tmp_path: Path, figure: Any) -> None:
-    program = released_program(tmp_path / "released", RELEASES[3])
+    program = released_program(tmp_path / "released", LAST_RELEASE)
     options = ["--lost-after", "60s", "--overlay", "off"]
     settings = {"runtime": "docker", "docker_host": docker_host, "program": program, "executed": True}
     with Cluster(data_dir=tmp_path / "cluster", options=options, **settings) as cluster:

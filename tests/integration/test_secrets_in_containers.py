@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import time
 from collections.abc import Iterator
@@ -21,7 +20,7 @@ from tests.support.engine_api import EngineApi
 from tests.support.processes import end_processes_of
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+pytestmark = pytest.mark.needs("root")
 
 VALUE = "correct-horse-battery-staple"
 SERVE = 'mkdir -p w; cp run/secrets/greeting w/index.html; cd w; exec busybox httpd -f -p "${PORT:-8000}"'

@@ -21,7 +21,7 @@ from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
 from hivemind.client import SyncClient, fetch_ca
 from hivemind.peer.ca import ClusterCA, make_csr, make_key
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.addresses import free_addresses

@@ -14,13 +14,19 @@ from consensus.log.features import LEVEL
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from consensus.replica.fingerprint import Fingerprint
-from tests.support.apps import Sleeper, delete, deploy, wait_running
+from hivemind.deploying.waits.diagnosis import has_finding
+from tests.support.addresses import free_port
+from tests.support.apps import Sleeper, containers, delete, deploy, wait_running
 from tests.support.cluster import Cluster
+from tests.support.constant_requests import Requests
 from tests.support.leaders import NOT_YET, catch_up, wait_all_voting
-from tests.support.released import RELEASES, released_program
+from tests.support.released import LAST_LEVEL, LAST_RELEASE, RELEASES, released_program
 from tests.support.waiting import wait_until
 
 NEWER = [sys.executable, "-m", "tests.support.newer_daemon"]
+KINDS = {"loop": "crash_loop", "wrong": "wrong_port"}
+"""The apps that fail, each with its finding."""
+LISTEN_ELSEWHERE = (sys.executable, "-c", "import socket; socket.create_server(('127.0.0.1', 0)).accept()")
 
 
 def level(cluster: Cluster, number: int) -> Any:
@@ -115,10 +121,74 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
         restart_on_the_same_data(cluster, data, kept)
 
 
+@pytest.mark.timeout(600)
+def test_the_last_release_is_upgraded_under_requests_with_failing_replicas_on_both_versions(
+    tmp_path: Path, figure: Any
+) -> None:
+    """Each node has a replica that serves, one that keeps crashing, and one with the wrong port."""
+    program = released_program(tmp_path / "released", LAST_RELEASE)
+    options = ["--preset", "local", "--lost-after", "30s"]
+    with Cluster(data_dir=tmp_path / "cluster", options=options, program=program, executed=True) as cluster:
+        wait_all_voting(cluster)
+        addresses = [node.address for node in cluster.nodes]
+        site, closed = free_port(), free_port()
+        for name, spec in {
+            "site": {"ports": [{"container_port": 80, "host_port": site}]},
+            "wrong": {"ports": [{"container_port": 80, "host_port": closed}], "command": [*LISTEN_ELSEWHERE]},
+            "loop": {"command": ["sh", "-c", "sleep 4; exit 1"], "restart": {"policy": "always", "max_backoff": "1s"}},
+        }.items():
+            deploy(cluster, 1, {"name": name, "image": "hivemind/whoami", "mode": "global", **spec}, running=False)
+        wait_running(cluster, 1, "site", 3)
+        wait_for_findings(cluster, 1)
+        answered = 0
+        for node in cluster.nodes:
+            # With the process engine, a node's published ports close while its daemon is down.
+            with Requests(*(f"http://{each}:{site}/" for each in addresses if each != node.address)) as requests:
+                assert node.sigterm() == 0
+                node.argv[: len(program)] = [sys.executable, "-m", "hivemind"]
+                node.start()
+                wait_all_voting(cluster)
+            assert requests.problems == []
+            answered += requests.answers.total()
+            for each in cluster.nodes:
+                wait_for_findings(cluster, each.number)
+            if node is not cluster.nodes[-1]:
+                assert level(cluster, node.number) == LAST_LEVEL
+                compare_replicas(cluster, tmp_path)
+        wait_until(lambda: level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
+        wait_until(lambda: has_stored_finding(cluster, tmp_path), 60, "a finding in the state", poll_s=1)
+        compare_replicas(cluster, tmp_path)
+        assert "state_differs" not in cluster.log_tails(100_000)
+        figure(f"{answered} requests during the upgrade from {LAST_RELEASE}, and none failed")
+
+
+def wait_for_findings(cluster: Cluster, number: int) -> None:
+    """Wait until node `number` has shown the crash loop and the wrong port of the replicas on all nodes."""
+    missing = {(app, node.name) for app in KINDS for node in cluster.nodes}
+
+    def are_shown() -> bool:
+        for app, kind in KINDS.items():
+            shown = containers(cluster, number, app)
+            missing.difference_update((app, each["node_id"]) for each in shown if has_finding(each, kind))
+        return not missing
+
+    wait_until(are_shown, 90, lambda: f"the findings of {missing} at node {number}", poll_s=0.5, errors=NOT_YET)
+
+
+def has_stored_finding(cluster: Cluster, folder: Path) -> bool:
+    return any(task.status.findings for task in fetch_image(cluster, 1, folder).state.tasks.values())
+
+
+def fetch_image(cluster: Cluster, number: int, folder: Path) -> snapshot.Image:
+    with cluster.client(number, timeout_s=30) as client:
+        (folder / "backup").write_bytes(client.get("/api/cluster/backup").raise_for_status().content)
+    return snapshot.decode(read_snapshot(folder / "backup").state)
+
+
 @pytest.mark.soak
 def test_the_last_release_runs_on_what_a_trial_has_written(tmp_path: Path) -> None:
     """The only node leads during its trial, so the new version writes log entries, snapshots, and files of replicas."""
-    program = released_program(tmp_path / "released", RELEASES[3])
+    program = released_program(tmp_path / "released", LAST_RELEASE)
     before, during, after = Sleeper("before"), Sleeper("during"), Sleeper("after")
     with Cluster(
         data_dir=tmp_path / "c", nodes=1, options=["--preset", "local"], program=program, executed=True
@@ -136,7 +206,7 @@ def test_the_last_release_runs_on_what_a_trial_has_written(tmp_path: Path) -> No
                 create_secret(client, 201, f"s{number}")
         wait_until(lambda: list((node.data_dir / "raft").rglob("*snapshot*")), 60, "a snapshot")
         began = running(before, during)
-        assert (len(began), level(one, 1), node.sigterm()) == (2, 3, 0)
+        assert (len(began), level(one, 1), node.sigterm()) == (2, LAST_LEVEL, 0)
         node.argv = released
         node.start()
         wait_all_voting(one)
@@ -162,11 +232,7 @@ def compare_replicas(cluster: Cluster, folder: Path) -> None:
     """Asserts that the nodes of both versions have the same fingerprint at the same index."""
 
     def fingerprints() -> set[Fingerprint] | None:
-        images = []
-        for node in cluster.nodes:
-            with cluster.client(node.number, timeout_s=30) as client:
-                (folder / "backup").write_bytes(client.get("/api/cluster/backup").raise_for_status().content)
-            images.append(snapshot.decode(read_snapshot(folder / "backup").state))
+        images = [fetch_image(cluster, node.number, folder) for node in cluster.nodes]
         return {image.fingerprint for image in images} if len({image.index for image in images}) == 1 else None
 
     assert len(wait_until(fingerprints, 60, "all nodes at one index") or ()) == 1

@@ -22,7 +22,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from runtime.volumes.sealing import MAGIC
 from tests.support.apps import containers, deploy, wait_running
 from tests.support.cluster import API_PORT, Cluster, Node

@@ -1,6 +1,6 @@
 """The fixture `place`: each engine in turn, as the node of a small cluster.
 
-The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test sets; no other engine is ever touched.
+The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test --full sets; no other engine is ever touched.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ async def place(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     if request.param == "docker":
         host = os.environ.get("HIVEMIND_TEST_DOCKER_HOST")
         if not host:
-            pytest.fail("a Docker test was selected, but HIVEMIND_TEST_DOCKER_HOST is not set (scripts/test sets it)")
+            pytest.fail(
+                "a Docker test was selected, but HIVEMIND_TEST_DOCKER_HOST is not set (scripts/test --full sets it)"
+            )
         api = EngineApi(host)
         if not api.has_image(BUSYBOX_IMAGE):
             api.load_image(busybox_archive())

@@ -1,6 +1,6 @@
 """The agent and the published ports with real engines.
 
-The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test sets; no other engine is ever touched.
+The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test --full sets; no other engine is ever touched.
 """
 
 from __future__ import annotations

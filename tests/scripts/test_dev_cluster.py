@@ -18,6 +18,8 @@ import pytest
 from tests.support.addresses import free_addresses
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 

@@ -314,7 +314,7 @@ class World:
     def begun(self, task: Task) -> None:
         """Record the start of an attempt, and whether another attempt of the same slot of its run is still running."""
         others = (one for one in self.fsm.state.list_app_tasks(task.app) if one.run == task.run)
-        running = [one.id for one in others if one.slot == task.slot and not one.ended and one.id != task.id]
+        running = [one.id for one in others if one.slot == task.slot and not one.is_ended_attempt and one.id != task.id]
         self.duplicates += [f"{task.id} began beside {other}" for other in running]
 
     def first_status(self, task: Task) -> TaskStatus:

@@ -246,6 +246,7 @@ def test_all_strategies_are_tried() -> None:
     assert {type(strategy) for strategy in STRATEGIES.values()} == set(get_args(Strategy))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shape", "seed"),
     [pytest.param(shape, seed, marks=pytest.mark.soak if seed else ()) for shape in SHAPES for seed in range(10)],

@@ -20,6 +20,7 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [7, 8])
 async def test_the_number_of_replicas_follows_the_load_and_becomes_stable(
     seed: int, autojump_clock: trio.testing.MockClock

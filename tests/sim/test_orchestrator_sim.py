@@ -92,7 +92,13 @@ async def _change(world: World, number: int) -> None:
             world.raft.new_term()
 
 
-@pytest.mark.parametrize("seed", [*range(24), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(24, 40))])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        *range(4),
+        *(pytest.param(seed, marks=pytest.mark.slow if seed < 24 else pytest.mark.soak) for seed in range(4, 40)),
+    ],
+)
 async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:

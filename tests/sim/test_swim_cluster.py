@@ -38,6 +38,7 @@ def test_a_dead_member_is_detected_by_all(seed: int) -> None:
     assert {sighting.subject for sighting in sim.seen(MemberState.DEAD)} == {"n7"}, f"seed {seed}"
 
 
+@pytest.mark.slow
 @SEEDS
 def test_no_false_death_at_one_percent_loss(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
@@ -211,6 +212,7 @@ def test_load_per_member_does_not_grow_with_the_cluster() -> None:
     assert per_member == pytest.approx([2.0, 2.0], rel=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "period_s"), [(3, 5), (20, 5), (100, 25)])
 def test_steady_vitals_add_few_packets_and_stay_fresh(count, period_s):
     """The periods are those of the daemon. Vitals are numbered by the period in which they were announced."""

@@ -21,6 +21,7 @@ SEEDS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 def test_lifeguard_removes_nearly_all_false_positives() -> None:
     """Lifeguard §V: at most 2 % of plain SWIM's false positives remain. 8 of the 48 members are slow."""
     anomaly = lifeguard.Anomaly()
@@ -36,6 +37,7 @@ def test_lifeguard_removes_nearly_all_false_positives() -> None:
     assert outcomes["Lifeguard"].messages <= 1.15 * outcomes["SWIM"].messages
 
 
+@pytest.mark.slow
 @SEEDS
 def test_all_members_learn_of_a_death_in_time(seeds: range) -> None:
     """With 64 members, the shortest suspicion lasts 7.2 s."""
@@ -47,6 +49,7 @@ def test_all_members_learn_of_a_death_in_time(seeds: range) -> None:
     assert not any(run.false_deaths for run in runs)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_the_fast_configuration_detects_deaths_sooner_without_false_ones(seeds: range) -> None:
     runs = [experiments.death(experiments.FAST, members=64, seed=seed) for seed in seeds]

@@ -30,7 +30,7 @@ def _program() -> str | None:
 
 def why_no_browser() -> str | None:
     """The reason why tests marked `browser` cannot run here; None if they can."""
-    return None if _program() else "no Chromium (scripts/test installs chromium where it can)"
+    return None if _program() else "no Chromium (scripts/test --full installs chromium where it can)"
 
 
 @contextmanager

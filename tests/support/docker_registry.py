@@ -151,7 +151,7 @@ class DockerRegistry:
 
     def __enter__(self) -> Self:
         program = shutil.which(PROGRAM)
-        assert program is not None, f"{PROGRAM} is missing; scripts/test installs it"
+        assert program is not None, f"{PROGRAM} is missing; scripts/test --full installs it"
         self._port = free_port(self._address)
         self.host = f"{self._name}:{self._port}"
         self.set_password(secrets.token_hex(4), secrets.token_hex(8))

@@ -8,7 +8,6 @@ import ipaddress
 import json
 import os
 import secrets
-import shutil
 import ssl
 import subprocess
 import threading
@@ -25,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-needs_lfs = pytest.mark.skipif(shutil.which("git-lfs") is None, reason="git-lfs is not installed")
+needs_lfs = pytest.mark.needs("git-lfs")
 
 _AUTHOR = {
     "GIT_AUTHOR_NAME": "Ann",

@@ -37,7 +37,7 @@ def why_no_gitea() -> str | None:
     """The reason why tests marked `gitea` cannot run here; None if they can."""
     if shutil.which(os.environ.get(VARIABLE, "")):
         return None
-    return f"no Gitea ({VARIABLE} is not set; `scripts/test -m soak` installs it where micromamba is)"
+    return f"no Gitea ({VARIABLE} is not set; `scripts/test --full` installs it where micromamba is)"
 
 
 class Gitea:

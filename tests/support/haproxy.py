@@ -14,5 +14,5 @@ def why_no_haproxy() -> str | None:
     try:
         find_program()
     except ProxyMissing:
-        return "no haproxy (scripts/test installs it where it can)"
+        return "no haproxy (scripts/test --full installs it where it can)"
     return None

@@ -11,4 +11,4 @@ def why_no_keepalived() -> str | None:
     """The reason why tests marked `keepalived` cannot run here; None if they can."""
     if os.geteuid() != 0:
         return "floating addresses need root"
-    return None if find_command("keepalived") else "no keepalived (scripts/test installs it where it can)"
+    return None if find_command("keepalived") else "no keepalived (scripts/test --full installs it where it can)"

@@ -51,7 +51,9 @@ def _find_knot() -> str | None:
 
 def why_no_lego() -> str | None:
     """The reason why tests marked `lego` cannot run here; None if they can."""
-    return None if find_lego() and _find_knot() else "no lego or no knotd (scripts/test installs them where it can)"
+    return (
+        None if find_lego() and _find_knot() else "no lego or no knotd (scripts/test --full installs them where it can)"
+    )
 
 
 class Knot:

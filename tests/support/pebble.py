@@ -29,7 +29,7 @@ _PORT, _MANAGEMENT, _DNS, _NAMES = 14000, 15000, 8053, 8055
 def why_no_pebble() -> str | None:
     """The reason why tests marked `pebble` cannot run here; None if they can."""
     missing = [name for name in _PROGRAMS if shutil.which(name) is None]
-    return f"no {' and '.join(missing)} (scripts/test installs pebble where it can)" if missing else None
+    return f"no {' and '.join(missing)} (scripts/test --full installs pebble where it can)" if missing else None
 
 
 class Pebble:

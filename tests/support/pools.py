@@ -24,7 +24,7 @@ def why_no_btrfs() -> str | None:
     if os.geteuid() != 0 or not loop.CONTROL.exists():
         return "storage pools need root and loop devices"
     if shutil.which(image.MKFS) is None:
-        return "btrfs-progs is not installed (scripts/test installs it where it can)"
+        return "btrfs-progs is not installed (scripts/test --full installs it where it can)"
     has_module = shutil.which("modprobe") and subprocess.run(["modprobe", "-qn", "btrfs"]).returncode == 0
     if "btrfs" not in Path("/proc/filesystems").read_text() and not has_module:
         return "the kernel has no btrfs"

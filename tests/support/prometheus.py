@@ -21,7 +21,7 @@ def why_no_prometheus() -> str | None:
     """The reason why tests marked `prometheus` cannot run here; None if they can."""
     missing = [name for name in _PROGRAMS if shutil.which(name) is None]
     return (
-        f"no {' and '.join(missing)} (scripts/test installs them where no systemd would start them)"
+        f"no {' and '.join(missing)} (scripts/test --full installs them where no systemd would start them)"
         if missing
         else None
     )

@@ -18,7 +18,7 @@ def why_no_traefik() -> str | None:
     """The reason why tests with Traefik cannot run here; None if they can."""
     if shutil.which(os.environ.get(VARIABLE, "")):
         return None
-    return f"no Traefik ({VARIABLE} is not set; `scripts/test -m soak` installs it where micromamba is)"
+    return f"no Traefik ({VARIABLE} is not set; `scripts/test --soak` installs it where micromamba is)"
 
 
 class Quiet(BaseHTTPRequestHandler):

@@ -13,4 +13,4 @@ def why_no_trivy() -> str | None:
     program = os.environ.get(VARIABLE)
     if program and shutil.which(program):
         return None
-    return f"no Trivy ({VARIABLE} is not set; scripts/test installs it where micromamba is)"
+    return f"no Trivy ({VARIABLE} is not set; scripts/test --full installs it where micromamba is)"

@@ -48,7 +48,7 @@ def is_message(node: ast.AST) -> bool:
 
 def is_fixed_text(node: ast.AST) -> bool:
     """Return whether the expression is a literal with words, or a constant."""
-    name = getattr(node, "attr", None) or getattr(node, "id", "")
+    name = node.attr if isinstance(node, ast.Attribute) else node.id if isinstance(node, ast.Name) else ""
     return name.isupper() or (isinstance(node, ast.Constant) and bool(node.value))
 
 

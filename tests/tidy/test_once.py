@@ -36,6 +36,7 @@ MECHANISMS = {
         r"(?<!class )\b(RaiseAlert|raise_alert)\(",
         {
             "hivemind/orchestrator/alerts.py": "the mechanism",
+            "hivemind/orchestrator/failed_replicas.py": "adds the last lines of a run to a planned alert",
             "hivemind/orchestrator/mass_loss.py": "its alert is the record that rescheduling is held",
         },
     ),

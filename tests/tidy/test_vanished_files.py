@@ -85,9 +85,9 @@ def find_variables(function: Function) -> set[str]:
                 bindings += [(ast.Name(key.args.args[0].arg), value) for key in keys if key.args.args]
     names: set[str] = set()
     for _ in bindings:
-        for target, value in bindings:
-            if has_entries(value, names):
-                names.update(node.id for node in ast.walk(target) if isinstance(node, ast.Name))
+        for bound, source in bindings:
+            if has_entries(source, names):
+                names.update(node.id for node in ast.walk(bound) if isinstance(node, ast.Name))
     return names
 
 

@@ -41,7 +41,7 @@ _ADVICE: Mapping[str, str] = {
 def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
     """Yield notes on what `value`, the object at `place`, has beyond the fields of `kind`. It is valid for `kind`."""
     ignored = []
-    for path, name, given in _find_unknown(value, inspect.type_info(kind), ""):
+    for path, name, given in _find_unknown(value, _describe(kind), ""):
         if name in _WITHOUT_EFFECT or given == _DEFAULTS.get(name):
             continue
         if name in _REFUSED:
@@ -52,6 +52,12 @@ def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
             ignored.append(path)
     if ignored:
         yield Note(place, f"ignored: {', '.join(ignored)}")
+
+
+@cache
+def _describe(kind: type[Struct]) -> inspect.Type:
+    """Resolving the annotations takes milliseconds, and a file may have hundreds of objects."""
+    return inspect.type_info(kind)
 
 
 def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:

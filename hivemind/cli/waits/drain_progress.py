@@ -12,8 +12,8 @@ import click
 from hivemind.cli.connection.session import Session
 from hivemind.client import Client
 from hivemind.deploying.waits.polling import look_until
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.progress import show_bar
+from hivemind.terminal.remarks import Exit
 
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:

@@ -12,10 +12,9 @@ from msgspec.structs import replace
 from hivemind.cli.connection.link import Link, list_saved_nodes
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.terminal.remarks import explain_interrupt
+from hivemind.terminal.remarks import Exit, explain_interrupt
 
 Run = dict[str, Any]
 

@@ -23,8 +23,7 @@ from hivemind.deploying.from_checkout import confinement
 from hivemind.deploying.from_checkout.formats import deploy_files
 from hivemind.deploying.from_checkout.paths import HOME
 from hivemind.exception_groups import first_error
-from hivemind.terminal.exit_codes import Exit
-from hivemind.terminal.remarks import warn_only_once
+from hivemind.terminal.remarks import Exit, warn_only_once
 from hivemind.terminal.terminal_text import escape_controls
 from runtime.pipelines.stack_order import REASON, TRY_AGAIN, StackOrder
 

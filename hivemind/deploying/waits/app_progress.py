@@ -19,9 +19,8 @@ from hivemind.deploying.connection import Connection
 from hivemind.deploying.waits.diagnosis import SERVING, explain, has_finding, is_failing
 from hivemind.deploying.waits.polling import look_on_events
 from hivemind.deploying.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.terminal.remarks import explain_interrupt, warn
+from hivemind.terminal.remarks import Exit, explain_interrupt, warn
 
 _PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run until it counts as started. Programs that fail mostly end at once, of which the cluster

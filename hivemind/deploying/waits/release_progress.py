@@ -11,7 +11,7 @@ import click
 from hivemind.client.address import path_part
 from hivemind.deploying.changes import wait_for
 from hivemind.deploying.connection import Connection
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
     from hivemind.client import Client

@@ -12,9 +12,8 @@ from hivemind.client import Client
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.waits.diagnosis import suggest_correction
 from hivemind.deploying.waits.polling import look_on_events
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.progress import Bar, show_bar
-from hivemind.terminal.remarks import explain_interrupt
+from hivemind.terminal.remarks import Exit, explain_interrupt
 
 _PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
 """Statuses that end the wait without success, in words."""

@@ -17,6 +17,7 @@ from tests.consensus.raft.simulation.properties import Properties, Violation
 _ROOT = Path(__file__).resolve().parents[3]
 
 
+@pytest.mark.slow
 def test_safety_and_progress_over_some_seeds():
     argv = [sys.executable, "-m", "tests.consensus.raft.simulation.world", "--seeds", "25"]
     done = subprocess.run(argv, cwd=_ROOT, capture_output=True, text=True, timeout=250)

@@ -22,7 +22,7 @@ from consensus.durable import open_private_file
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.support.fake_client import connect_cli
 
 Hivemind = Callable[..., Result]

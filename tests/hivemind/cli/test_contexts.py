@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.support.fake_client import connect_cli
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from runtime.container_access import FileMissing
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 from tests.support.archives import unpack

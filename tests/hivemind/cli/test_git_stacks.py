@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consensus.log.features import LEVEL
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.api.conftest import Client, World
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, push
 from tests.hivemind.cli import test_namespaces

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.go_template import render_template
+from hivemind.terminal.remarks import Exit
 from tests.hivemind.cli.test_namespaces import Bridge, Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

@@ -24,7 +24,7 @@ from hivemind.cli.inputs.label_selector import selects
 from hivemind.cli.main import cli
 from hivemind.cli.synonyms import canonicalise
 from hivemind.cli.templates.rows import View
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

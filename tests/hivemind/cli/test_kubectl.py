@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from hivemind.cli.compat.kubectl import split_by_kind
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.json_path import fill_template, make_cells
+from hivemind.terminal.remarks import Exit
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.support.tls_servers import Server, make_ca, server_context, serving
 
 CA, OTHER = make_ca(), make_ca()

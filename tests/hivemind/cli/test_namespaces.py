@@ -19,7 +19,7 @@ from consensus.log.features import LEVEL
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.api.conftest import World
 from tests.api.test_names import Alike, rows
 from tests.api.test_scopes import scoped
@@ -136,6 +136,7 @@ def named_commands() -> Iterator[str]:
     yield "deployment create"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["word", "flag", "flag before", "environment"])
 @pytest.mark.parametrize("command", list(named_commands()))
 async def test_a_command_reaches_the_row_of_the_namespace(

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.hivemind.cli.test_link import CA, OTHER, STATUS, hivemind, login
 from tests.support import tls_servers
 from tests.support.tls_servers import server_context, serving

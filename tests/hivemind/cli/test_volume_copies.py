@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from consensus.commands import BeginHandover, CancelHandover, DelayHandover
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import list_copy_notes
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.api.copied_volumes import CopyWorld
 from tests.hivemind.cli import test_namespaces
 

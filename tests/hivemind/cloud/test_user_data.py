@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import gzip
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -35,7 +34,7 @@ def test_it_has_the_script_and_fits_every_provider(tmp_path: Path) -> None:
     subprocess.run(["sh", "-n", script], check=True)
 
 
-@pytest.mark.skipif(shutil.which("cloud-init") is None, reason="cloud-init is not installed")
+@pytest.mark.needs("cloud-init")
 def test_cloud_init_accepts_it(tmp_path: Path) -> None:
     file = tmp_path / "user-data"
     file.write_text(cloud_config(SCRIPT))

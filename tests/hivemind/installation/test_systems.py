@@ -18,6 +18,8 @@ from hivemind.machine import findings
 from tests.hivemind.installation.machines import Machine, pack_program
 from tests.tidy.sources import ROOT
 
+pytestmark = pytest.mark.slow
+
 SERVICE = "hivemind admin install-service --config /etc/hivemind/config.yaml"
 FOLDER = "usr/local/lib/hivemind"
 UNIT = "etc/systemd/system/hivemind.service"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -14,7 +13,7 @@ from hypothesis import strategies as st
 from hivemind.machine import service
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+@pytest.mark.needs("systemd-analyze")
 @given(st.text(" \t\n\r'\"\\%$;#@aü", min_size=1, max_size=12))
 @example("it's")
 @example("x\nUser=nobody")

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import chdir
 from pathlib import Path
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.hivemind.manual.followed import NOT_TYPED, ON_HOSTS, PLACEHOLDERS
 from tests.hivemind.manual.parsing import commands_in_text
 from tests.hivemind.manual.shell import ROOT, Block, blocks, typed

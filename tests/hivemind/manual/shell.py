@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
+
+from markdown_it.token import Token
 
 from hivemind.manual.markdown import parsed
 
@@ -25,8 +28,13 @@ class Block(NamedTuple):
     text: str
 
 
+@cache
+def parse_page(page: Path) -> Sequence[Token]:
+    return parsed(page.read_text())
+
+
 def blocks(page: Path) -> Iterator[Block]:
-    for token in parsed(page.read_text()):
+    for token in parse_page(page):
         if token.type == "fence":
             assert token.map is not None
             yield Block(page.stem, token.map[0] + 1, token.info, token.content)
@@ -34,7 +42,7 @@ def blocks(page: Path) -> Iterator[Block]:
 
 def spans(page: Path) -> Iterator[tuple[int, str]]:
     """Code in the text, with the line of its paragraph."""
-    for token in parsed(page.read_text()):
+    for token in parse_page(page):
         for part in token.children or ():
             if part.type == "code_inline":
                 yield (token.map or (0,))[0] + 1, part.content

@@ -8,10 +8,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.shell import ROOT, blocks, typed
 
 
+@pytest.mark.slow
 def test_generated_files_are_written(tmp_path: Path) -> None:
     (page,) = pages(["extending"])
     clone = tmp_path / "clone"

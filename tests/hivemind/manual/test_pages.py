@@ -6,21 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.manual.markdown import links, parsed
+from hivemind.manual.markdown import links
 from hivemind.manual.pages import INDEX, pages
-from tests.hivemind.manual.shell import PAGES, ROOT
+from tests.hivemind.manual.shell import PAGES, ROOT, parse_page
 
 DOCS = ROOT / "hivemind" / "docs"
 
 
 def anchors(page: Path) -> set[str]:
-    return {str(token.attrGet("id")) for token in parsed(page.read_text()) if token.type == "heading_open"}
+    return {str(token.attrGet("id")) for token in parse_page(page) if token.type == "heading_open"}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_links_lead_to_files_and_their_headings(page: Path) -> None:
     gone = []
-    for link in links(parsed(page.read_text())):
+    for link in links(parse_page(page)):
         target, _, anchor = str(link.attrGet("href")).partition("#")
         file = page.parent / target if target else page
         if ":" not in target and not (file.exists() and (not anchor or anchor in anchors(file))):

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from hivemind.cli.main import cli
 from hivemind.manual.pages import pages
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 
 
 def shown(*words: str) -> tuple[int, str]:

@@ -48,7 +48,7 @@ async def deploy(tmp_path, monkeypatch):
     monkeypatch.setattr(stack_deploys, "Backoff", lambda **_: Backoff(first_s=0.001, last_s=0.001))
 
     async def run_script(script):
-        monkeypatch.setattr(stack_deploys, "_COMMAND", ("/bin/sh", "-c", script))
+        monkeypatch.setattr(stack_deploys, "COMMAND", ("/bin/sh", "-c", script))
         deploys = stack_deploys.StackDeploys(world.fsm, lambda namespace, name: SECRETS[name])
         await deploys.deploy(pipeline, run, tmp_path / "source", progress)
         return (await logs.read(run_id, 0)).lines

@@ -106,6 +106,7 @@ def test_no_move_of_a_deployment_is_repeated(seed: int, steps: int) -> None:
     assert rollout.plan(feed.state, 1000.0 + feed.fsm.index) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PLANS)
 @given(st.integers(0, 2**32), st.integers(5, 120))
 @settings(max_examples=80, deadline=None)

@@ -73,7 +73,7 @@ def test_files_are_written_replaced_and_removed(tmp_path: Path) -> None:
     assert {path.name for path in folder.iterdir()} == {"files", files.VARIABLES}
 
 
-@pytest.mark.skipif(not ROOT, reason="only root can let another user in")
+@pytest.mark.needs("root")
 def test_the_reader_cannot_replace_files() -> None:
     """Otherwise, a process without rights could lead the daemon's next write to any file of the machine."""
     with TemporaryDirectory(dir="/dev/shm") as place:
@@ -94,7 +94,7 @@ def test_a_variable_must_be_text(tmp_path: Path) -> None:
             files.write(tmp_path / "main", data_plan(settings, tmp_path / "main"), lambda _, value=value: value)
 
 
-@pytest.mark.skipif(not ROOT, reason="only root can mount")
+@pytest.mark.needs("root")
 def test_the_folder_is_in_memory_and_leaves_nothing(memory_folder: MemoryFolder) -> None:
     path = memory_folder.open()
     assert memory_folder.open() == path
@@ -109,7 +109,7 @@ def test_the_folder_is_in_memory_and_leaves_nothing(memory_folder: MemoryFolder)
     assert not path.exists()
 
 
-@pytest.mark.skipif(not ROOT, reason="only root can give folders away")
+@pytest.mark.needs("root")
 def test_a_folder_of_another_user_is_refused(tmp_path: Path) -> None:
     (tmp_path / "theirs").mkdir()
     os.chown(tmp_path / "theirs", 999, 999)

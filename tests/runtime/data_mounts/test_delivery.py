@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import AsyncIterator
 
 import pytest
@@ -59,7 +58,7 @@ async def read(place: Place, task: Task, script: str) -> str:
     return done.output.decode()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+@pytest.mark.needs("root")
 async def test_files_and_variables_come_change_and_go(place: Place, memory: MemoryFolder) -> None:
     """A container without root's rights reads them. They come back after a restart of the machine."""
     secrets = [
@@ -110,7 +109,7 @@ async def test_an_engine_on_another_machine_gets_no_files(place: Place, memory: 
         )
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+@pytest.mark.needs("root")
 async def test_a_value_that_cannot_be_read_fails_the_task_by_name(place: Place, memory: MemoryFolder) -> None:
     async with running(place):
         await place.cluster.deploy(spec_of_web(LOOP, secrets=[DataMount(name="lost")]))
@@ -118,7 +117,7 @@ async def test_a_value_that_cannot_be_read_fails_the_task_by_name(place: Place, 
         assert task.status.message == "secret 'lost' was sealed with a lost key"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+@pytest.mark.needs("root")
 async def test_files_are_written_again_after_a_failure_but_not_without_reason(
     memory_folder: MemoryFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:

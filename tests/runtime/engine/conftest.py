@@ -1,6 +1,6 @@
 """Engines under test.
 
-The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test sets; no other engine is ever touched.
+The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test --full sets; no other engine is ever touched.
 """
 
 from __future__ import annotations
@@ -43,7 +43,9 @@ def docker_host() -> str:
     """The Docker engine made for tests."""
     host = os.environ.get("HIVEMIND_TEST_DOCKER_HOST")
     if not host:
-        pytest.fail("a Docker test was selected, but HIVEMIND_TEST_DOCKER_HOST is not set (scripts/test sets it)")
+        pytest.fail(
+            "a Docker test was selected, but HIVEMIND_TEST_DOCKER_HOST is not set (scripts/test --full sets it)"
+        )
     return host
 
 

@@ -243,7 +243,7 @@ async def test_stats(bench: Any) -> None:
     assert 0 < second.cpu_s - first.cpu_s <= 100 * (second.at_s - first.at_s)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make control groups")
+@pytest.mark.needs("root")
 async def test_cpu_limit(bench: Any) -> None:
     spec = bench.spec("while :; do :; done & while :; do :; done", cpu_limit_cores=0.2)
     engine_id = await bench.engine.create(spec)

@@ -49,6 +49,7 @@ def challenge(header):
 
 
 @pytest.mark.parametrize(("tokens", "tls"), [(True, True), (True, False), (False, False)])
+@pytest.mark.needs("docker-registry")
 async def test_a_real_registry(tmp_path, tokens, tls):
     # Loopback by another name than `localhost` counts as another machine, which is asked with TLS.
     name = "registry.test" if tls else ""

@@ -12,7 +12,7 @@ from consensus.model.container_settings import Ulimit
 from consensus.model.container_values import Device
 from runtime.engine.errors import EngineError
 
-root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can run tasks as other users")
+root = pytest.mark.needs("root")
 
 
 async def output_of(bench: Any, script: str, **fields: Any) -> list[str]:

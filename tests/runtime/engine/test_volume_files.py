@@ -15,7 +15,7 @@ from runtime.engine.docker import volume_access
 from runtime.engine.errors import InvalidSpec
 from runtime.engine.sub_directories import make_sub_directory
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
+pytestmark = pytest.mark.needs("root")
 
 
 async def test_access(bench: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -82,6 +82,7 @@ async def test_the_login_goes_only_to_the_server_of_the_repository(tmp_path: Pat
                 await check_out(site, tmp_path, "ann:secret", lfs=False)
 
 
+@pytest.mark.slow
 @needs_lfs
 @pytest.mark.parametrize("personal", [False, pytest.param(True, marks=pytest.mark.soak)])
 async def test_urls_of_a_repository_pass_the_guards(tmp_path: Path, personal: bool) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
+import pytest
 import trio
 import trio.testing
 
@@ -91,6 +92,7 @@ async def test_files_are_sent_from_their_position_on(nursery: trio.Nursery, tmp_
             assert (await client.get(f"/{first}")).content == data[first:]
 
 
+@pytest.mark.slow
 async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, tmp_path: Path) -> None:
     data, blobs, broken = os.urandom(3_500_000), Blobs(tmp_path, lambda: 0.0), trio.Event()
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")

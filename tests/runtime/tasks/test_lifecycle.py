@@ -62,7 +62,7 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
     )
     bench = Bench(AppSpec(name="web", image="i", readiness_check=CHECK), status)
     bench.give(Desired(bench.task, bench.spec), Seen(container()), Permitted(True, True))
-    assert bench.status == status
+    assert bench.status == replace(status, findings=pending("readiness_check"))
     probes = bench.only(StartProbes)
     assert (probes.health, probes.message) == (Health.UNREADY, message)
     bench.none(Stop, Report)

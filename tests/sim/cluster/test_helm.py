@@ -96,6 +96,7 @@ def repository(tmp_path: Path) -> Iterator[str]:
         thread.join()
 
 
+@pytest.mark.slow
 def test_the_life_of_a_release(three: SimulatedCluster, repository: str, tmp_path: Path) -> None:
     def run(*arguments: str, exit_code: int = 0) -> str:
         done = command_line(three, 2)("helm", *arguments)

@@ -9,7 +9,7 @@ from typing import Any
 import httpx2
 import trio
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 from tests.support.cli import command_line
 from tests.support.leaders import catch_up, followers, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster

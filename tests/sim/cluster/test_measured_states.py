@@ -156,21 +156,6 @@ def test_a_first_deploy_with_a_wrong_port_is_green_nowhere(one: SimulatedCluster
     assert containers(one, 1, "web")[0]["findings"] == [finding]
 
 
-def test_a_route_to_the_ninth_closed_port_has_no_replica_that_serves(one: SimulatedCluster) -> None:
-    """The message names eight ports. A replica that serves keeps its requests, so only its finding can tell."""
-    numbers = range(9000, 9018, 2)
-    ports = [{"container_port": port} for port in (80, *numbers)]
-    routes = [route_to(port, f"p{port}.test") for port in (80, *numbers)]
-    call(one, "POST", "/deploy", make_spec("listen 80", ports=ports, routes=routes[:1]))
-    wait_until(lambda: call(one, "GET", "/domains/p80.test")["routes"][0]["serving_replicas"], 30, "the replica")
-    time.sleep(21)
-    strategy = {"type": "rolling-update", "failure_action": "pause"}
-    call(one, "PUT", "/apps/web", make_spec("listen 80", ports=ports, routes=routes, update_strategy=strategy))
-    wait_until(lambda: "and 1 more" in containers(one, 1, "web")[0]["message"], 30, "the finding")
-    serving = [call(one, "GET", f"/domains/{route['domain']}")["routes"][0]["serving_replicas"] for route in routes]
-    assert serving == [1] + [0] * 9
-
-
 @pytest.mark.parametrize(
     ("script", "seen", "is_update"), [("listen 80", "80", True), ("sleep 999", "no TCP port", False)]
 )

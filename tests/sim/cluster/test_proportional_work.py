@@ -139,7 +139,6 @@ EXCEPTIONS = {
         "tests/sim/cluster/test_proportional_work.py:work",
         "consensus/queries/certificates.py",
         "hivemind/certificates/",
-        "hivemind/orchestrator/failure_alerts.py:update",
         "runtime/supervision/containment.py:leave_out_failing",
     ),
     # Any app with several replicas may be spread better over changed nodes.
@@ -215,7 +214,7 @@ def test_no_function_visits_more_rows_in_a_larger_cluster(work, change):
 def test_each_exception_is_still_a_scan_that_shows(work, change):
     few, many = work[change]
     growth = find_growth(few.visits, many.visits, slack=SLACK)
-    assert all(any(caller.startswith(allowed) for caller in growth) for allowed in EXCEPTIONS[change])
+    assert [each for each in EXCEPTIONS[change] if not any(caller.startswith(each) for caller in growth)] == []
 
 
 def test_only_the_orchestrator_wakes_at_each_entry(work):

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
 import trio
 
 from tests.support.apps import NOT_YET, delete, deploy
@@ -27,6 +28,7 @@ ROLLOUTS = 4
 KILLS = 2
 
 
+@pytest.mark.slow
 def test_no_request_fails_during_repeated_rollouts(three: SimulatedCluster) -> None:
     results: list[str] = []
 

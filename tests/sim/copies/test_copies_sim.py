@@ -282,6 +282,7 @@ def start_timers_after_the_answer(monkeypatch):
     monkeypatch.setattr(Networks, "finish", finish_late)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spoil",
     [forget_earlier_terms, skip_confirmation, pytest.param(start_timers_after_the_answer, marks=pytest.mark.soak)],

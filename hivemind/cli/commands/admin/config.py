@@ -11,8 +11,8 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.verbs import add_request
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import Exit
 
 _COLUMNS = {"KEY": "key", "VALUE": "value", "DEFAULT": "default", "EXPECTED": "expected", "WHAT": "description"}
 

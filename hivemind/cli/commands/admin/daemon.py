@@ -12,7 +12,7 @@ import click
 
 from hivemind.deferred_imports import import_daemon_libraries
 from hivemind.settings import SETTINGS
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 
 
 def _add_settings(command: Any) -> Any:

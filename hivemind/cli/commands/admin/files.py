@@ -14,8 +14,8 @@ import click
 
 from consensus.durable import open_private_file
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
     from consensus.replica.failed_entry import FailedEntry

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 
 
 @click.command()

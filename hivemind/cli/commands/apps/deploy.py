@@ -19,9 +19,8 @@ from hivemind.cli.specs.app_spec import deploy_body
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.spec_options import add_spec_options
 from hivemind.client.address import path_part
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import Exit, print_remark
 
 _MOST_PORTS = 5
 _SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}

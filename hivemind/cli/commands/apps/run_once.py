@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.exit_codes import Exit
+from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
     from hivemind.client import Client

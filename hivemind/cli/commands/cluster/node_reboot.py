@@ -10,9 +10,8 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import Exit, print_remark
 
 _PATH = "/cluster/reboot"
 

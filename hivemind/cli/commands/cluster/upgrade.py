@@ -9,9 +9,8 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.remarks import Exit, warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

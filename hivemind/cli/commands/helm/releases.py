@@ -30,8 +30,8 @@ from hivemind.deploying.charts import (
 )
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.waits.release_progress import follow, wait_for_apps
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import format_yaml, show
+from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
     pass

@@ -21,8 +21,8 @@ from hivemind.cli.templates.verbs import add_list
 from hivemind.client.address import path_part
 from hivemind.deploying.charts import make_source, pack_chart, send
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
     from api.formats.helm.charts.chart import Chart

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.deploying.image_build import run_build
 from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
@@ -67,6 +66,7 @@ def build(
 ) -> None:
     """Build an image from the Dockerfile in PATH on a node. All nodes can then run it."""
     from hivemind.deploying.build_context import read_context
+    from hivemind.deploying.image_build import run_build
 
     given = None if dockerfile is None else str(dockerfile.absolute())
     wanted = {"args": args, "labels": {name: value or "" for name, value in labels.items()}, **options}

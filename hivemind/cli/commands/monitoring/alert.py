@@ -16,8 +16,8 @@ from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.waits.diagnosis import describe_alert
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import Exit
 
 _COLUMNS = {
     "NODE": "node_id",

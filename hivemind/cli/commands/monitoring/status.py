@@ -19,9 +19,8 @@ from hivemind.cli.installed_version import read_installed_version
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import Exit, print_remark
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:

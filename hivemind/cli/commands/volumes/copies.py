@@ -14,9 +14,8 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.output.replication import describe_failover, format_copy
 from hivemind.cli.templates.rows import Row
 from hivemind.client.address import path_part
-from hivemind.terminal.exit_codes import Exit
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
 
 if TYPE_CHECKING:
     from hivemind.client import Client

@@ -57,6 +57,7 @@ def push(registry: DockerRegistry, version: str) -> str:
     return registry.put_artifact(f"team/web:{version.replace('+', '_')}", config, chart)
 
 
+@pytest.mark.needs("docker-registry")
 async def test_charts_from_a_registry_with_tokens(tmp_path: Path) -> None:
     with DockerRegistry(tmp_path, tokens=True) as registry:
         registry.passwords["ann"] = "secret"

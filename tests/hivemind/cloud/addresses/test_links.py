@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -24,7 +22,7 @@ from tests.consensus.making import ADMIN, CLUSTER, Feed
 from tests.hivemind.cloud.addresses.accounts import ADDRESS, IPV6, SECOND, add_provider
 from tests.runtime.network.conftest import own_network  # noqa: F401
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("ip"), reason="needs root and iproute2")
+pytestmark = pytest.mark.needs("root", "ip")
 
 
 def ip(line: str, *before: str) -> str:

@@ -266,6 +266,7 @@ def test_a_deleted_pool_deletes_its_machines() -> None:
     assert not world.plan().creations
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     least=st.integers(0, 3),

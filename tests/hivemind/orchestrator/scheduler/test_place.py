@@ -199,6 +199,7 @@ def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
     return snapshot, [PendingTask(f"t{i}", app, demand) for i, (app, demand) in enumerate(picks)]
 
 
+@pytest.mark.slow
 @given(problems())
 @settings(max_examples=400, deadline=None)
 def test_decisions_equal_those_of_the_simple_scheduler(problem: tuple[Snapshot, list[PendingTask]]) -> None:

@@ -193,6 +193,7 @@ def test_a_log_line_without_its_time() -> None:
         _call("logs", {"/containers/c1/logs": frame})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", sorted(_CALLS.keys() - {"logs"}))
 def test_a_damaged_answer_is_an_engine_error_at_most(call: str) -> None:
     sound = {path: json.dumps(document).encode() for path, document in _ANSWERS.items()}

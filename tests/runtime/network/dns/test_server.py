@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -68,7 +67,7 @@ async def test_a_forwarded_denial_is_final_for_the_engine() -> None:
             assert (response.rcode(), response.flags & dns.flags.AA) == (dns.rcode.NXDOMAIN, dns.flags.AA)
 
 
-@pytest.mark.skipif(shutil.which("dig") is None, reason="there is no dig here")
+@pytest.mark.needs("dig")
 async def test_dig_and_dnspython_agree_on_every_type() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 2, service="web.local", ports=(Port(80),))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import socket
 import subprocess
 from contextlib import ExitStack
@@ -28,7 +27,7 @@ from tests.runtime.network.overlay.fakes import plan_of
 
 pytestmark = [
     pytest.mark.lab,
-    pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft"),
+    pytest.mark.needs("root", "nft"),
 ]
 
 NODE, CLIENT = "2001:db8::1", "2001:db8::2"

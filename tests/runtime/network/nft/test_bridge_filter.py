@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -74,7 +73,7 @@ enable_hairpin("other")
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
+@pytest.mark.needs("root")
 def test_hairpin_mode_of_a_real_bridge_port() -> None:
     """Links that do not exist or are no bridge port are ignored."""
     alone = ["unshare", "--net", "--mount", "sh", "-c", 'mount -t sysfs sysfs /sys && exec "$0" -c "$1"']

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from collections import Counter
@@ -220,7 +219,7 @@ def _listed() -> list[str]:
 
 
 @pytest.mark.lab
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+@pytest.mark.needs("root", "nft")
 def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_network: None) -> None:
     feed, compiler = overlay_cluster(), Compiler("n1")
     web = serve(feed, "web", {"10.244.0.2": "n1", "10.244.1.2": "n2"}, host_port=8080)
@@ -282,7 +281,7 @@ for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
 
 
 @pytest.mark.lab
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+@pytest.mark.needs("root", "nft")
 def test_a_virtual_address_without_backends_is_rejected_for_local_and_forwarded_connections(
     own_network: None,
 ) -> None:
@@ -321,7 +320,7 @@ def _ip(words: str, within: Sequence[str] = ()) -> None:
 
 
 @pytest.mark.lab
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+@pytest.mark.needs("root", "nft")
 def test_a_rejected_transaction_changes_nothing(own_network: None) -> None:
     feed, compiler = overlay_cluster(), Compiler("n1")
     serve(feed, "web", {"10.244.0.2": "n1"})

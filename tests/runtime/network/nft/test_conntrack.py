@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 import socket
 import subprocess
 import threading
@@ -24,7 +22,7 @@ from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
 
 pytestmark = [
     pytest.mark.lab,
-    pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft"),
+    pytest.mark.needs("root", "nft"),
 ]
 
 _BACKENDS = ("10.244.0.2", "10.244.0.3")

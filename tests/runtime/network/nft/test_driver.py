@@ -84,7 +84,9 @@ async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> N
     kernel = _Kernel(frozenset())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_rules(kernel, trio.Event()).run)
-        await kernel.is_changed.wait()
+        # By the steady clock, which counts only waiting. A driver that waits for the cluster does so for a minute.
+        with trio.fail_after(5):
+            await kernel.is_changed.wait()
         nursery.cancel_scope.cancel()
 
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import select
-import shutil
 import socket
 import subprocess
 from collections import Counter
@@ -31,7 +29,7 @@ from tests.runtime.network.nft.test_compiler import OVERLAY
 from tests.runtime.network.test_port_groups import port_range, start_update
 
 NODE, BACKENDS = "192.0.2.7", ("10.244.0.2", "10.244.0.3")
-needs_kernel = pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+needs_kernel = pytest.mark.needs("root", "nft")
 
 
 @given(st.integers(0, 5000), st.integers(0, 200), st.integers(1, 250), st.integers(1, 200), st.booleans())

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import struct
 import subprocess
 import sys
@@ -63,7 +61,7 @@ def test_random_data_is_ignored(data: bytes) -> None:
 
 
 @pytest.mark.lab
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+@pytest.mark.needs("root", "nft")
 def test_packets_logged_by_the_kernel_are_written_to_the_log() -> None:
     script = 'ip link set lo up && printf %s "$1" | nft -f - && exec "$2" -c "$3"'
     argv = ["unshare", "-n", "sh", "-c", script, "sh", RULES, sys.executable, LISTEN]

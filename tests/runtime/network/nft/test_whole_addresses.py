@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import socket
 import subprocess
 from contextlib import ExitStack
@@ -28,7 +26,7 @@ from tests.runtime.network.nft.test_compiler import _listed
 from tests.runtime.network.nft.test_large_rulesets import apply
 
 HEALTHY, STARTING = Health.HEALTHY, Health.STARTING
-needs_kernel = pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+needs_kernel = pytest.mark.needs("root", "nft")
 
 
 def update(compiler, cluster):

@@ -14,7 +14,7 @@ from runtime.network.overlay.plan import OverlayPlan
 from tests.runtime.network.overlay.fakes import plan_of
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = [pytest.mark.lab, pytest.mark.needs("root")]
 
 _GATEWAY, _CONTAINER, _UNUSED = "10.244.0.1", "10.244.0.9", "10.244.0.77"
 _PERIOD_S = 0.05

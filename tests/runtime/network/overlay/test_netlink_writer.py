@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 
@@ -62,7 +61,7 @@ assert not read_state().routes
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
+@pytest.mark.needs("root")
 def test_link_local_addresses_of_the_kernel_do_not_cause_changes() -> None:
     """A tunnel with an unexpected address is replaced, which would repeat endlessly."""
     done = subprocess.run([*_ALONE, _SCRIPT], capture_output=True, text=True, check=False, timeout=60)

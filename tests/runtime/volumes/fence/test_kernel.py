@@ -1,7 +1,6 @@
 """Fences in the real kernel, around a process with a network of its own, which stands for a container."""
 
 import os
-import shutil
 import socket
 import subprocess
 import time
@@ -19,7 +18,7 @@ from tests.runtime.network.conftest import own_network  # noqa: F401
 from tests.support.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft"),
+    pytest.mark.needs("root", "nft"),
     pytest.mark.usefixtures("own_network"),
 ]
 DATA, LONG_S = frozenset({"hivemind_pool-data"}), 3600.0
