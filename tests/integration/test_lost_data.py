@@ -43,6 +43,10 @@ def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
         def container(status: str) -> Any:
             return next((each for each in get("/containers")["containers"] if each["status"] == status), None)
 
+        def has_reported_kept_copy() -> bool:
+            (kept,) = get("/kept-copies")["kept_copies"]
+            return (kept["status"], kept["files"]) == ("present", 2)
+
         follow("", GIVEN)
         (directory(third.name) / "yesterday").touch()
         follow("", "hivemind volume backup data data.backup -n shop")
@@ -54,7 +58,8 @@ def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
         assert [path.name for path in directory(other).iterdir()] == ["yesterday"]
 
         third.start()
-        wait_until(lambda: get("/kept-copies")["kept_copies"][0]["files"] == 2, 60, "the report of the kept copy")
+        # The node may report its copy before the cluster takes it for ready, and until then the copy is unreachable.
+        wait_until(has_reported_kept_copy, 60, "the report of the kept copy")
         words["3f9a1c07be42"] = get("/kept-copies")["kept_copies"][0]["id"]
         follow(returned.replace("today.backup", "today.backup --compression gzip"))
         with tarfile.open(home / "today.backup") as archive:

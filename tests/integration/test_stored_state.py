@@ -21,8 +21,10 @@ OF_THE_MOMENT = {"containers", "endpoints", "running_replicas", "used_by"}
 """Fields that depend on what is running."""
 OF_THIS_RUN = r"/tenants/acme\.usage\.timestamp|/security/secrets\..*\.last_accessed|/cloud/pools/workers\.message"
 """Paths with the present time or the node's address."""
-NOT_RESTORED = r"/cluster/join-tokens|/images/held\.images\[0\]\.nodes|/certificates\.certificates\[2\]\.\w+_at"
-"""Paths that a restore changes: join tokens, holders of images, and the certificate from the cluster's CA."""
+NOT_RESTORED = (
+    r"/cluster/join-tokens|/images/held\.images\[0\]\.(nodes|status)|/certificates\.certificates\[2\]\.\w+_at"
+)
+"""Paths that a restore changes: join tokens, images (no backup has them), and what the CA has issued."""
 
 
 def changed(before: Any, now: Any, where: str) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -130,20 +131,29 @@ def test_the_last_release_is_upgraded_under_requests_with_failing_replicas_on_bo
     options = ["--preset", "local", "--lost-after", "30s"]
     with Cluster(data_dir=tmp_path / "cluster", options=options, program=program, executed=True) as cluster:
         wait_all_voting(cluster)
-        addresses = [node.address for node in cluster.nodes]
-        site, closed = free_port(), free_port()
+        sites, closed = {node.name: free_port() for node in cluster.nodes}, free_port()
+        for name, port in sites.items():
+            site = {
+                "name": f"site-{port}",
+                "replicas": 1,
+                "image": "hivemind/whoami",
+                "node_affinity": f"node.id={name}",
+            }
+            deploy(cluster, 1, {**site, "ports": [{"container_port": 80, "host_port": port}]})
         for name, spec in {
-            "site": {"ports": [{"container_port": 80, "host_port": site}]},
             "wrong": {"ports": [{"container_port": 80, "host_port": closed}], "command": [*LISTEN_ELSEWHERE]},
             "loop": {"command": ["sh", "-c", "sleep 4; exit 1"], "restart": {"policy": "always", "max_backoff": "1s"}},
         }.items():
             deploy(cluster, 1, {"name": name, "image": "hivemind/whoami", "mode": "global", **spec}, running=False)
-        wait_running(cluster, 1, "site", 3)
         wait_for_findings(cluster, 1)
         answered = 0
         for node in cluster.nodes:
-            # With the process engine, a node's published ports close while its daemon is down.
-            with Requests(*(f"http://{each}:{site}/" for each in addresses if each != node.address)) as requests:
+            # With the process engine, the daemons carry the traffic. So requests go between the two that stay.
+            others = [each for each in cluster.nodes if each is not node]
+            urls = [f"http://{entry.address}:{sites[target.name]}/" for entry in others for target in others]
+            for url in urls:
+                wait_until(partial(httpx2.get, url, trust_env=False), 30, url, errors=(httpx2.TransportError,))
+            with Requests(*urls) as requests:
                 assert node.sigterm() == 0
                 node.argv[: len(program)] = [sys.executable, "-m", "hivemind"]
                 node.start()

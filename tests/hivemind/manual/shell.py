@@ -28,9 +28,12 @@ class Block(NamedTuple):
     text: str
 
 
-@cache
+_parse_text = cache(parsed)
+
+
 def parse_page(page: Path) -> Sequence[Token]:
-    return parsed(page.read_text())
+    """Parse `page`. The cache goes by the text, since tests write several pages to one path."""
+    return _parse_text(page.read_text())
 
 
 def blocks(page: Path) -> Iterator[Block]:

@@ -65,7 +65,8 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
     assert bench.status == replace(status, findings=pending("readiness_check"))
     probes = bench.only(StartProbes)
     assert (probes.health, probes.message) == (Health.UNREADY, message)
-    bench.none(Stop, Report)
+    assert bench.only(Report).status == bench.status
+    bench.none(Stop)
 
 
 def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
