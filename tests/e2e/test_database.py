@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.soak]
 PORT = 15432
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def image(cluster: LabCluster) -> str:
     server = find_postgres()
     if server is None:

@@ -86,7 +86,7 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
         deploy(cluster, 3, web.body(1, namespace="shop", volumes=[{"name": "files", "mount_path": "/data"}]))
         began = running(steady, data, web)
         assert len(began) == 8
-        (kept,) = cluster.data_dir.glob("*/engine/volumes/*-kept/data")
+        (kept,) = cluster.data_dir.glob("*/engine/volumes/*-kept*/data")
         (kept / "row").touch()
         for node in cluster.nodes:
             assert node.sigterm() == 0

@@ -1,0 +1,16 @@
+"""Soaks run seldom, so a change of a fixture could break one unnoticed."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+
+@pytest.mark.slow
+def test_the_fixtures_of_all_long_tests_exist_and_have_fitting_scopes() -> None:
+    command = [sys.executable, "-m", "pytest", "-m", "soak or virtual", "--setup-plan", "--tb=short"]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout.partition("= ERRORS =")[2] or done.stdout[-2000:] + done.stderr
