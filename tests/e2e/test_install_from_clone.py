@@ -67,7 +67,10 @@ def test_a_cluster_from_a_clone_sends_no_secret_in_clear(wheels: Path, tmp_path:
             install = "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --token hm1.l3jv…"
             typed(other, install, **{"hm1.l3jv…": token}, **pinned(first))
             first.shell("hivemind wait --nodes 2")
-            first.shell(f"docker load -i {archive.name}")
+            # The replica may be placed on either machine.
+            other.copy(archive, "/root")
+            for machine in lab.machines:
+                machine.shell(f"docker load -i {archive.name}")
             other.shell(f"hivemind login --server http://{first.address}:4483 --password {password}")
             # The second node forwards this write to the leader.
             other.shell(f"printf {value} | hivemind secret create key - --server http://{other.address}:4483")
