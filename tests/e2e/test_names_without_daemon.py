@@ -20,7 +20,7 @@ from runtime.network.overlay.plan import gateway
 from tests.e2e.lab_cluster import LabCluster, LabNode
 from tests.e2e.probing import ENGINE_RESOLVER, look_up, network_of
 from tests.e2e.reach_table import containers_by_app
-from tests.e2e.test_node_in_container import NEARLY_PRIVILEGED
+from tests.e2e.test_node_in_container import NEARLY_PRIVILEGED, UNCONFINED
 from tests.lab.lab import Lab
 from tests.support.cluster import PROGRAM
 from tests.support.processes import STANDBY
@@ -254,9 +254,11 @@ def test_the_standby_outlives_the_container_of_its_daemon(tmp_path: Path) -> Non
         node = cluster.node(1)
         standby = _wait_replaced(node, set())
         shared = {"/usr", "/etc", "/lib", "/lib64", "/sbin", sys.prefix, sys.base_prefix, _ROOT}
+        # Later engines refuse to drop a capability that this machine lacks.
+        is_old = node.host.docker("version", "--format={{.Server.Version}}").startswith("20.")
         run = [
             *("run", "-d", "--name=hivemind", "--network=host", "--pid=host", "--cgroupns=host"),
-            *NEARLY_PRIVILEGED.split(),
+            *(NEARLY_PRIVILEGED if is_old else f"--cap-add ALL {UNCONFINED}").split(),
             *(f"--volume={path}:{path}:ro" for path in shared if Path(path).exists()),
             *(f"--volume={path}:{path}" for path in ("/run/docker.sock", "/run/hivemind", tmp_path)),
             *(f"--volume={node.host.folder}/resolv.conf:/etc/resolv.conf", "--env=HIVEMIND_TRIVY=off"),

@@ -23,9 +23,9 @@ RUN = """docker run -d --name hivemind --restart unless-stopped --privileged --n
     -v /etc/hivemind:/etc/hivemind -v /var/lib/hivemind:/var/lib/hivemind hivemind"""
 ALL_CAPABILITIES = (1 << 41) - 1
 SYS_RESOURCE = 1 << 24
-NEARLY_PRIVILEGED = "--cap-add ALL --cap-drop SYS_RESOURCE " + " ".join(
-    f"--security-opt {kind}=unconfined" for kind in ("apparmor", "seccomp", "systempaths")
-)
+UNCONFINED = " ".join(f"--security-opt {kind}=unconfined" for kind in ("apparmor", "seccomp", "systempaths"))
+NEARLY_PRIVILEGED = f"--cap-add ALL --cap-drop SYS_RESOURCE {UNCONFINED}"
+"""For Docker 20.10, whose ALL includes capabilities that this machine lacks."""
 NOT_IN_IMAGE = (
     "var/cache/apt/archives/docker*",
     "var/cache/apt/archives/containerd*",

@@ -14,7 +14,7 @@ from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
 from tests.e2e.installed import break_on, install, open_cluster, pack_checkout, pack_release, vary
 from tests.lab.commands import LabError
-from tests.support.released import LAST_RELEASE
+from tests.support.released import LAST_LEVEL, LAST_RELEASE
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
@@ -108,7 +108,7 @@ def test_the_last_node_goes_back_to_the_release_after_a_late_crash(lab, programs
     with pytest.raises(LabError, match=r"(?s)a late crash.*back at its previous version: the new daemon ended soon"):
         install(last, crashing)
     last.shell("hivemind wait --nodes 2")
-    assert (describe(last), read_level(first), read_level(last)) == (before, 3, 3)
+    assert (describe(last), read_level(first), read_level(last)) == (before, LAST_LEVEL, LAST_LEVEL)
     # A daemon that crashes announces no restart, so its replica may have moved.
     wait_until(lambda: count_replicas(lab) == 2, 120, "both replicas", poll_s=0.5)
 
@@ -118,7 +118,7 @@ def test_a_swap_goes_on_after_a_power_cut_and_then_the_level_rises(lab, programs
     with ThreadPoolExecutor() as pool:
         script = pool.submit(install, last, pack_checkout(programs), check=False)
         wait_until(lambda: has_heartbeat(last) or script.done(), 600, "the trial", poll_s=0.5)
-        assert (read_state(last), read_level(first)) == ("trying", 3)
+        assert (read_state(last), read_level(first)) == ("trying", LAST_LEVEL)
         lab.power_off(last)
     lab.power_on(last)
     assert wait_for_end(last)["swap"]["state"] == "confirmed"

@@ -17,6 +17,8 @@ def processes_of(folder: Path) -> list[psutil.Process]:
     there, and all their descendants. Unrelated programs with files in `folder`, such as an editor, are not included.
     """
     processes: dict[int, psutil.Process] = {}
+    # An object from an earlier call may stand for a process that has ended, and whose pid another one has now.
+    psutil.process_iter.cache_clear()
     for process in psutil.process_iter():
         if _belongs(process, f"{folder.resolve()}/"):
             processes[process.pid] = process

@@ -16,7 +16,6 @@ from runtime.network.routes import Backend
 from runtime.proxy.auth_servers import Verifier
 from tests.runtime.proxy.test_answers import HTTP, HTTPS
 from tests.runtime.proxy.test_config import compiled, target
-from tests.runtime.proxy.test_driver import ANY_CERTIFICATE
 from tests.runtime.proxy.test_guards import proxy
 from tests.support.addresses import free_port
 from tests.support.certificates import self_signed
@@ -239,7 +238,7 @@ def test_concurrent_requests_get_their_own_answers(site):
 
 
 def test_each_stream_of_http2_is_asked_about(site):
-    with httpx2.Client(http2=True, verify=ANY_CERTIFICATE, trust_env=False, timeout=60) as client:
+    with httpx2.Client(http2=True, verify=False, trust_env=False, timeout=60) as client:
         for answer, status, size in (("ok", 200, 200_000), ("chunks", 403, 0), ("away", 302, 0), ("ok", 200, 1)):
             response = client.post(
                 f"https://{site[0]}:{HTTPS}/a?b",

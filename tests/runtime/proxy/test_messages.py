@@ -22,7 +22,6 @@ from runtime.proxy.config import Access
 from runtime.proxy.htpasswd import users_of
 from tests.runtime.proxy.test_answers import _USERS, HOST, HTTP, HTTPS
 from tests.runtime.proxy.test_config import target
-from tests.runtime.proxy.test_driver import ANY_CERTIFICATE
 from tests.runtime.proxy.test_guards import proxy, started
 from tests.support import traefik
 from tests.support.addresses import free_addresses
@@ -102,7 +101,8 @@ def ours(replica, tmp_path_factory):
 @contextmanager
 def request(address, way, path="/", headers=(), *, client="127.0.0.8"):
     """Yield the response as soon as its headers are there."""
-    transport = httpx2.HTTPTransport(local_address=client, verify=ANY_CERTIFICATE, http2=way == "h2")
+    # Not a shared TLS context: each connection sets its protocols on it, and tests call this from several threads.
+    transport = httpx2.HTTPTransport(local_address=client, verify=False, http2=way == "h2")
     url = f"http://{address}:{HTTP}{path}" if way == "plain" else f"https://{address}:{HTTPS}{path}"
     options = {"headers": {"host": HOST, **dict(headers)}, "extensions": {"sni_hostname": HOST}}
     with httpx2.Client(timeout=120, transport=transport) as session, session.stream("GET", url, **options) as answer:
