@@ -20,6 +20,7 @@ from tests.support.cycles import app_cycle, run_cycles, wide_cycle
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
 
+OF_PROCESS_ENGINE = "UsageMeter._last"
 BOUNDED = {
     "EventLog._events": "consensus.replica.events.REMEMBERED",
     "State.audit": "consensus.model.audit.REMEMBERED",
@@ -41,6 +42,7 @@ BOUNDED = {
     "consensus.log.struct_fields.list_fields": "one entry for each type of command or row",
     "consensus.replica.row_encoding._plan": "one entry for each type of row",
     "Deadlines._heap": "trio prunes it at 1,000 stale entries",
+    OF_PROCESS_ENGINE: "each sample drops those older than runtime.engine.process.metrics._OLDEST_S",
 }
 """The holders that grow up to a limit, and that limit. All others must not grow at all."""
 SHORT_LIVED = (
@@ -53,8 +55,9 @@ may be in use when the survivors of a collection are excluded (hivemind/node/hea
 COUNTED_BY_ROWS = "State.discarded_copies"
 """Idle parts keep the State of their last look, with the orders that were open then. How many of these States have an
 order is chance. The orders themselves are counted by their fields, such as `DiscardedCopy.id`."""
-BY_CHANCE = (COUNTED_BY_ROWS, AWAITS)
-"""More tasks, or a recursion, still show by the attributes of `Task` and by local variables."""
+BY_CHANCE = (COUNTED_BY_ROWS, AWAITS, "Task._abort_func")
+"""The last two depend on where each task happens to wait. More tasks, or a recursion, still show by the other
+attributes of `Task` and by local variables."""
 FIRST_CYCLES, MORE_CYCLES = 2, 6
 LEVEL_BYTES_PER_100_CYCLES = 100_000
 ENGINES = [
@@ -109,7 +112,7 @@ def test_cycles_with_new_names_leave_nothing_behind(
         for cycles in (FIRST_CYCLES, MORE_CYCLES):
             run_cycles(cluster, wide_cycle, itertools.islice(numbers, cycles), at_once=cycles)
             censuses.append([take_census(node, BOUNDED) for node in cluster.nodes])
-        assert BOUNDED.keys() <= censuses[0][0].references.keys()
+        assert BOUNDED.keys() - censuses[0][0].references.keys() <= {OF_PROCESS_ENGINE}
         run_cycles(cluster, wide_cycle, itertools.islice(numbers, MORE_CYCLES), at_once=MORE_CYCLES)
         for node, first, second in zip(cluster.nodes, *censuses, strict=True):
             wait_level(node, first, second)

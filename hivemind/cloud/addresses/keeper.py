@@ -104,22 +104,27 @@ class AddressKeeper:
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
-                state = self._fsm.state
-                rows = list(filter(_is_kept, state.addresses.values()))
-                workers.update(
-                    {
-                        (row.address, row.created_at_s): (
-                            f"address {row.address}",
-                            partial(self._serve, row.address, _Memory()),
-                        )
-                        for row in rows
-                    }
+                # The wait can last for months, so it keeps only its tables and no whole State.
+                inputs = _select_inputs(self._fsm.state)
+                await self._match_rows(self._fsm.state, workers)
+                await self._fsm.wait_for_change(**inputs)
+
+    async def _match_rows(self, state: State, workers: Workers) -> None:
+        """Give each kept address a worker, and resolve the alerts of all other addresses."""
+        rows = list(filter(_is_kept, state.addresses.values()))
+        workers.update(
+            {
+                (row.address, row.created_at_s): (
+                    f"address {row.address}",
+                    partial(self._serve, row.address, _Memory()),
                 )
-                self._changed.set()
-                self._changed = trio.Event()
-                for command in resolve_alerts(state, [AlertKind.ADDRESS_STUCK], kept={row.address for row in rows}):
-                    await self._try(command)
-                await self._fsm.wait_for_change(**_select_inputs(state))
+                for row in rows
+            }
+        )
+        self._changed.set()
+        self._changed = trio.Event()
+        for command in resolve_alerts(state, [AlertKind.ADDRESS_STUCK], kept={row.address for row in rows}):
+            await self._try(command)
 
     async def _serve(self, address: str, memory: _Memory) -> None:
         pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
