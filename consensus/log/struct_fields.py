@@ -62,12 +62,16 @@ def may_contain(structs: Iterable[type[Struct]], is_wanted: Callable[[type[Struc
 
     It stops at the first one: a batch may contain the structs of all commands, which take long to examine.
     """
-    known, waiting = set(structs), list(structs)
+    return any(map(is_wanted, walk_structs(structs)))
+
+
+def walk_structs(structs: Iterable[type[Struct]]) -> Iterator[type[Struct]]:
+    """Yield each of `structs` and of the structs in their fields, at any depth, once."""
+    waiting = list(structs)
+    known = set(waiting)
     while waiting:
         kind = waiting.pop()
-        if is_wanted(kind):
-            return True
+        yield kind
         for field in list_fields(kind):
             waiting += field.structs - known
             known |= field.structs
-    return False

@@ -16,12 +16,14 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import force_setattr
 
-from consensus.log.struct_fields import list_fields, may_contain
+from consensus.log.struct_fields import find_structs, list_fields, may_contain, walk_structs
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment
 from consensus.model.job import JobSpec
 from consensus.model.node import Node, NodeFacts
 from consensus.model.side_container import SideContainer
+from consensus.outcomes import AnyOutcome
+from consensus.store.state import State
 
 _ALWAYS_WIDE = frozenset({AppSpec, Deployment, JobSpec, Node, NodeFacts, SideContainer})
 """The structs that released versions have stored with the long header, which they therefore keep."""
@@ -34,6 +36,12 @@ _encoder = msgspec.msgpack.Encoder()
 def encode_stored(value: Any) -> bytes:
     """Return the msgpack encoding of a struct, or of a tuple with structs."""
     return _encoder.encode(_shorten_headers(value))
+
+
+def prepare_encoding() -> None:
+    """Examine the types of all rows and outcomes now. At their first use, that would hold the event loop for 20 ms."""
+    for kind in walk_structs({State, *find_structs(AnyOutcome)}):
+        _plan(kind)
 
 
 def _shorten_headers(value: Any) -> Any:

@@ -11,6 +11,7 @@ from functools import partial
 import structlog
 import trio
 
+from consensus.replica.row_encoding import prepare_encoding
 from hivemind.cluster.gossip_meta import Intent
 from hivemind.lifecycle import first_steps, leaving
 from hivemind.lifecycle.errors import StartupError
@@ -84,6 +85,7 @@ class Daemon:
             await parts.keys.member_key_rotation.in_step()
         await supervisor.start([self._make_vital("api", partial(self._serve_api, parts))])
         await self._serving.wait()
+        prepare_encoding()
         heap.tune_garbage_collector()
         heap.trim_malloc()
         core.loop_lag.begin()
