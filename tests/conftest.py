@@ -167,6 +167,24 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> _ByPlace:
 # ---- fixtures
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _hide_own_login(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Whoever runs the tests may be logged in to a real cluster, which no test may see or use.
+
+    The rest of the home folder stays in reach, for its caches and the settings of package managers.
+    """
+    real, home = Path.home(), tmp_path_factory.mktemp("home")
+    for entry in real.glob("*"):
+        if entry.name != ".hivemind":
+            (home / entry.name).symlink_to(entry)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_CACHE_HOME", os.environ.get("XDG_CACHE_HOME") or str(real / ".cache"))
+        patch.setenv("HOME", str(home))
+        for name in ("SERVER", "TOKEN", "USERNAME", "PASSWORD", "NAMESPACE", "CA_FINGERPRINT", "CONFIG"):
+            patch.delenv(f"HIVEMIND_{name}", raising=False)
+        yield
+
+
 @pytest.fixture(scope="session")
 def docker_host() -> str:
     """Address of a Docker engine that has `busybox:local`. A test that uses it is marked `docker`."""

@@ -153,7 +153,8 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         edit.click()
         dialog.get_by_label("admin").last.check()
         dialog.get_by_role("button", name="Save").click()
-        expect(page.get_by_text("ops saved")).to_be_visible()
+        # The form begins with what the list shows, which follows a moment after the note.
+        expect(page.get_by_role("row", name="ops").get_by_role("cell").nth(2)).to_have_text("admin")
         edit.click()
         client.put("/api/groups/ops", json={"roles": ["viewer"], "members": []}).raise_for_status()
         dialog.get_by_role("button", name="Save").click()

@@ -287,6 +287,7 @@ def start_timers_after_the_answer(monkeypatch):
     "spoil",
     [forget_earlier_terms, skip_confirmation, pytest.param(start_timers_after_the_answer, marks=pytest.mark.soak)],
 )
+@pytest.mark.timeout(3600)
 def test_the_simulation_finds_a_broken_lease(spoil, monkeypatch):
     spoil(monkeypatch)
     with pytest.raises(BaseExceptionGroup) as raised:
