@@ -238,7 +238,9 @@ async def _go(world: DataWorld, name: str) -> None:
     before = len(world.starts)
     await WAYS[name](world)
     await world.settle()
-    assert len(world.starts) > before or "failed update" in name, f"{name} has started no container"
+    # A rollback that comes at once leaves the old container running.
+    may_start_none = "failed update" in name or name == "roll_back"
+    assert len(world.starts) > before or may_start_none, f"{name} has started no container"
     assert not world.lost_rows(per_node=world.fsm.state.apps["db"].spec.is_global), name
 
 
