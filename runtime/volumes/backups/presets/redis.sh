@@ -122,6 +122,11 @@ restore() {
   order REPLICAOF NO ONE
   is_replica=
   printf %s "$former" | order -x CONFIG SET masterauth
+  # The child that has sent the dump would stay in the container if the loader were killed before it has collected it.
+  until ask_loader INFO persistence | grep -q '^rdb_bgsave_in_progress:0'; do
+    check_loader
+    sleep 1
+  done
   # Until its files have the new data, a restart would bring back the old.
   if reports persistence aof_enabled:1; then
     until reports persistence aof_rewrite_scheduled:0 && reports persistence aof_rewrite_in_progress:0; do
