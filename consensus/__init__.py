@@ -9,6 +9,7 @@ queries/     questions about a State that the API, the leader and the nodes must
 raft/        the replicated log
 replica/     one node's replica: applies entries, takes snapshots, and proposes commands
 store/       the replicated state: immutable tables, their indexes, and the names of their rows
+clock.py     the time by which a daemon decides, also while its machine's clock is wrong
 durable.py   replaces a file so that a crash leaves either the old or the new one
 outcomes.py  the answers to commands
 steps.py     long work as a generator: the event loop runs other tasks between its steps

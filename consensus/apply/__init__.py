@@ -13,6 +13,7 @@ app.py             apps: deploy, scale, restart, delete
 backup.py          scheduled backups
 batch.py           several commands that are applied together or not at all
 certificate.py     certificates of domains
+clock.py           schedules that have run ahead with a wrong clock
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         founding, and the cluster's own secrets
 cluster_image.py   images that the cluster itself holds
@@ -67,6 +68,7 @@ from consensus.apply import (
     backup,
     batch,
     certificate,
+    clock,
     cloud,
     cluster,
     cluster_image,
@@ -179,6 +181,14 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DeleteKeptCopy: copy_record.delete_kept,
     commands.RecordUpdateSnapshot: update_snapshot.record,
     commands.RenewCopy: copy_record.renew,
+    commands.ReportReversion: copy_record.report_reversion,
+    commands.RewindSchedules: clock.rewind,
+    commands.KeepForUndo: copy_record.keep_for_undo,
+    commands.ExpireKeptCopy: copy_record.expire,
+    commands.UndoVolume: volume_data.undo,
+    commands.EndDumpLoad: volume_data.end_load,
+    commands.BeginVerification: backup.begin_verification,
+    commands.EndVerification: backup.end_verification,
     commands.ReportCopies: copy_record.report,
     commands.DeleteVolume: volume.delete,
     commands.SetVolumePolicy: volume_group.set_policy,
@@ -199,6 +209,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ForgetMirrors: volume_group.forget_mirrors,
     commands.ReportFence: volume_group.report_fence,
     commands.ExtendLease: volume_group.extend_lease,
+    commands.BoundLags: volume_group.bound_lags,
+    commands.NoteRoom: volume_group.note_room,
     commands.StopForHandover: volume_writer.stop_for_handover,
     commands.FinishHandover: volume_writer.finish_handover,
     commands.ClaimAnonymousVolumes: anonymous_volume.claim,
@@ -291,6 +303,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetPipelineHook: pipeline.set_hook,
     commands.PinHostKey: pipeline.pin_host_key,
     commands.PushToPipeline: pipeline.push,
+    commands.ReportPoll: pipeline.report_poll,
+    commands.WatchStackFiles: pipeline.watch_files,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,
     commands.AdvancePreview: preview.advance,

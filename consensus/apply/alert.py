@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import AcknowledgeAlert, RaiseAlert, ResolveAlert
-from consensus.model.alert import Alert
+from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, not_found
 
@@ -30,10 +30,33 @@ def resolve(draft: Draft, command: ResolveAlert) -> AnyOutcome:
     return Done()
 
 
+def raise_kind(draft: Draft, kind: AlertKind, subject: str, severity: Severity, resource: str, message: str) -> None:
+    """Raise the alert of `kind` about `subject`, as a part of another command."""
+    raised = Alert(
+        id=kind.id_of(subject),
+        severity=severity,
+        resource=resource,
+        message=message,
+        created_at_s=draft.time_s,
+        kind=kind,
+        subject=subject,
+    )
+    raise_alert(draft, RaiseAlert(raised))
+
+
+def resolve_kind(draft: Draft, kind: AlertKind, subject: str) -> None:
+    """Resolve the alert of `kind` about `subject`, if there is one."""
+    if kind.id_of(subject) in draft.state.alerts:
+        resolve(draft, ResolveAlert(kind.id_of(subject)))
+
+
 def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
     alert = draft.state.alerts.get(command.alert_id)
     if alert is None:
         return not_found("alert", command.alert_id)
+    if alert.kind is AlertKind.DISK_REVERTED:
+        # It tells of an event, so nothing else could end it.
+        return resolve(draft, ResolveAlert(alert.id))
     draft.put(replace(alert, acknowledged_by=command.username, acknowledged_at_s=draft.time_s))
     return Done()
 

@@ -8,11 +8,12 @@ from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.commands import (
     BeginBackup,
+    BeginVerification,
     CreateBackupSchedule,
     DeleteBackupSchedule,
     EndBackup,
+    EndVerification,
     RaiseAlert,
-    ResolveAlert,
     TriggerBackup,
     UpdateBackupSchedule,
 )
@@ -37,9 +38,8 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
     if refusal is not None:
         return refusal
     now_s = draft.time_s
-    draft.put(
-        BackupSchedule(spec=spec, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s),
-    )
+    schedule = BackupSchedule(spec=spec, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
+    draft.put(schedule if spec.verify_schedule is None else replace(schedule, verified_until_s=now_s))
     return Done()
 
 
@@ -65,6 +65,8 @@ def update(draft: Draft, command: UpdateBackupSchedule) -> AnyOutcome:
     if (spec.schedule, spec.time_zone, spec.suspended) != (before.schedule, before.time_zone, before.suspended):
         # Due times of the new schedule before this change must not start backups.
         changed = replace(changed, scheduled_until_s=draft.time_s, skipped="")
+    if spec.verify_schedule not in (None, before.verify_schedule):
+        changed = replace(changed, verified_until_s=draft.time_s)
     draft.put(changed)
     return Done()
 
@@ -84,11 +86,12 @@ def forget_of(draft: Draft, volume: str) -> None:
 
 def _forget(draft: Draft, name: str) -> None:
     draft.delete(BackupSchedule, name)
-    _resolve_alert(draft, name)
+    alert.resolve_kind(draft, AlertKind.BACKUP_FAILED, name)
+    alert.resolve_kind(draft, AlertKind.BACKUP_UNREADABLE, name)
 
 
-def obstacle(state: State, schedule: BackupSchedule) -> str:
-    """Why a backup cannot begin now; "" if it can."""
+def explain_absence(state: State, schedule: BackupSchedule) -> str:
+    """Return why no node can work for the schedule now; "" if the volume's node can."""
     name = schedule.spec.volume
     volume = state.volumes[name]
     if volume.node_id is None:
@@ -96,6 +99,14 @@ def obstacle(state: State, schedule: BackupSchedule) -> str:
     node = state.nodes.get(volume.node_id)
     if node is None or node.status is not NodeStatus.READY:
         return f"node {volume.node_id} of volume {name!r} is {'gone' if node is None else node.status.value}"
+    return ""
+
+
+def obstacle(state: State, schedule: BackupSchedule) -> str:
+    """Why a backup cannot begin now; "" if it can."""
+    if absence := explain_absence(state, schedule):
+        return absence
+    name = schedule.spec.volume
     for other in state.list_backup_schedules(name):
         if other.running is not None:
             return f"volume {name!r} is being backed up by schedule {other.name!r}"
@@ -160,7 +171,8 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
         deleted=command.deleted,
         warning=command.warning,
     )
-    schedule = replace(schedule, running=None, last=result)
+    next_number = max(schedule.next_number, command.stored_number + 1)
+    schedule = replace(schedule, running=None, last=result, next_number=next_number)
     if command.error:
         draft.put(replace(schedule, failures=schedule.failures + 1))
         _emit(draft, EventType.BACKUP_FAILED, schedule, run, message=command.error)
@@ -171,7 +183,55 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
     if command.error or command.warning:
         _raise_alert(draft, schedule, command.error or command.warning)
     else:
-        _resolve_alert(draft, schedule.name)
+        alert.resolve_kind(draft, AlertKind.BACKUP_FAILED, schedule.name)
+    return Done()
+
+
+def begin_verification(draft: Draft, command: BeginVerification) -> AnyOutcome:
+    schedule = draft.state.backup_schedules.get(command.name)
+    if schedule is None:
+        return not_found("backup schedule", command.name)
+    if command.scheduled_at_s is not None:
+        if command.scheduled_at_s <= schedule.verified_until_s:
+            return Done()
+        schedule = replace(schedule, verified_until_s=command.scheduled_at_s)
+    if schedule.verifying is not None:
+        return conflict(f"a backup of schedule {command.name!r} is being verified")
+    if absence := explain_absence(draft.state, schedule):
+        return conflict(absence)
+    number = 1 if schedule.last_verification is None else schedule.last_verification.number + 1
+    node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
+    draft.put(replace(schedule, verifying=BackupRun(number=number, node_id=node_id, started_at_s=draft.time_s)))
+    return BackupStarted(number=number)
+
+
+def end_verification(draft: Draft, command: EndVerification) -> AnyOutcome:
+    schedule, name = draft.state.backup_schedules.get(command.name), command.name
+    if schedule is None:
+        return not_found("backup schedule", name)
+    run, kind, volume = schedule.verifying, AlertKind.BACKUP_UNREADABLE, draft.state.volumes[schedule.spec.volume]
+    if run is None or run.number != command.number:
+        return conflict(f"verification {command.number} of schedule {name!r} does not go on")
+    result = BackupResult(
+        number=run.number,
+        node_id=run.node_id,
+        started_at_s=run.started_at_s,
+        ended_at_s=draft.time_s,
+        error=command.error,
+        stored=command.stored,
+        size_bytes=command.size_bytes,
+    )
+    draft.put(replace(schedule, verifying=None, last_verification=result))
+    if not command.error:
+        alert.resolve_kind(draft, kind, name)
+        return Done()
+    argument = in_command(name, volume.namespace)
+    message = (
+        f"the newest backup of schedule {name} cannot be read back: {command.error}; correct that, make a new one with"
+        f" `hivemind volume backup-schedule run {argument} --wait`, and check it with"
+        f" `hivemind volume backup-schedule verify {argument}`"
+    )
+    alert.raise_kind(draft, kind, name, Severity.CRITICAL, f"volume/{volume.name}", message)
     return Done()
 
 
@@ -190,12 +250,6 @@ def _raise_alert(draft: Draft, schedule: BackupSchedule, reason: str) -> None:
     if draft.state.feature_level >= FIELDS_SINCE[Alert, "kind"]:
         raised = replace(raised, kind=kind, subject=schedule.name)
     alert.raise_alert(draft, RaiseAlert(raised))
-
-
-def _resolve_alert(draft: Draft, name: str) -> None:
-    alert_id = AlertKind.BACKUP_FAILED.id_of(name)
-    if alert_id in draft.state.alerts:
-        alert.resolve(draft, ResolveAlert(alert_id))
 
 
 def _emit(draft: Draft, event_type: EventType, schedule: BackupSchedule, run: BackupRun, **data: str | int) -> None:

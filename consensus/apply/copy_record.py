@@ -1,7 +1,7 @@
 """The records of volumes' copies, and the alerts about them.
 
 Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, a move, and the
-limit of automatic snapshots.
+limits of automatic snapshots and of the copies for an undo.
 """
 
 from __future__ import annotations
@@ -12,15 +12,24 @@ from msgspec.structs import replace
 
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.commands import DeleteKeptCopy, RaiseAlert, RenewCopy, ReportCopies, ResolveAlert
-from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.commands import (
+    DeleteKeptCopy,
+    ExpireKeptCopy,
+    KeepForUndo,
+    RenewCopy,
+    ReportCopies,
+    ReportReversion,
+)
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import (
     CopyName,
     DiscardedCopy,
+    DumpLoad,
     FoundCopy,
     KeptCopy,
     KeptReason,
     LiveCopy,
+    Undo,
     copy_id,
     legacy_name,
     live_id,
@@ -36,9 +45,11 @@ from consensus.queries.copy_records import (
     find_live_copy,
     is_away,
     is_member,
+    list_kept_copies,
     list_live_copies,
     records_copies,
 )
+from consensus.queries.undo import may_expire
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool
 from consensus.store import lookups
 
@@ -54,10 +65,12 @@ def allow_new(draft: Draft, volume: str, node_id: str) -> None:
         _put_live(draft, volume, node_id, engine_name, line, "new")
 
 
-def make_live(draft: Draft, volume: str, node_id: str, engine_name: str, *, line: str) -> None:
+def make_live(
+    draft: Draft, volume: str, node_id: str, engine_name: str, *, line: str, load: DumpLoad | None = None
+) -> None:
     """Record that an existing copy is the volume's data on the node."""
     _forget_unused(draft, copy_id(engine_name))
-    _put_live(draft, volume, node_id, engine_name, line, "present")
+    _put_live(draft, volume, node_id, engine_name, line, "present", load)
 
 
 def expect_legacy(draft: Draft, volume: str, node_id: str) -> None:
@@ -70,7 +83,7 @@ def disown(draft: Draft, copy: LiveCopy) -> None:
     _put_live(draft, copy.volume, copy.node_id, "", copy.line, "missing")
 
 
-def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason) -> None:
+def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason, undo: Undo | None = None) -> None:
     """End the volume's live copy on the node, if it has one, and keep its data."""
     copy = find_live_copy(draft.state, volume.name, node_id)
     if copy is None:
@@ -79,7 +92,9 @@ def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason) -> No
     # A copy that is new or missing is reported like any unknown one, should it turn up.
     if copy.status == "present" and copy_id(copy.engine_name) not in draft.state.kept_copies:
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
-        _keep(draft, node_id, found)
+        if undo is not None and is_away(draft.state, node_id):
+            undo = replace(undo, expires=False)
+        _keep(draft, node_id, found, undo)
 
 
 def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
@@ -102,6 +117,13 @@ def delete_data(draft: Draft, volume: Volume) -> None:
 
     Data that is out of reach is kept: users delete such a volume to get its app running again, not to lose the data.
     """
+    for kept in list_kept_copies(draft.state, volume):
+        if may_expire(draft.state, kept):
+            _discard_kept(draft, kept)
+        elif kept.undo is not None:
+            # The next volume of this name has other data, which no undo must replace by this.
+            draft.put(replace(kept, undo=None, found=False))
+    resolve_restore_alert(draft, volume.name)
     for copy in list_live_copies(draft.state, volume.name):
         if copy.status == "missing" or is_away(draft.state, copy.node_id):
             retire(draft, volume, copy.node_id, "deleted")
@@ -113,7 +135,32 @@ def renew(draft: Draft, command: RenewCopy) -> AnyOutcome:
     copy = find_live_copy(draft.state, command.volume, command.node_id)
     if copy is None or copy.engine_name != command.engine_name:
         return conflict(f"volume {command.volume!r} has got other data meanwhile")
-    draft.put(replace(copy, line=draft.mint()))
+    draft.put(replace(copy, line=draft.mint(), load=command.load or copy.load))
+    return Done()
+
+
+def report_reversion(draft: Draft, command: ReportReversion) -> AnyOutcome:
+    node_id = command.node_id
+    if not is_member(draft.state, node_id):
+        return not_found("node", node_id)
+    copies = [copy for _, copy in sorted(draft.state.live_copies.items()) if copy.node_id == node_id]
+    for copy in copies:
+        draft.put(replace(copy, line=draft.mint()))
+    for _, group in sorted(draft.state.volume_groups.items()):
+        # What the log says of the node's copies is not true of the earlier ones.
+        bounds = {each: lag_s for each, lag_s in group.lag_bounds.items() if each != node_id}
+        mirrors = tuple(replace(each, current=False) if each.node_id == node_id else each for each in group.mirrors)
+        if node_id in group.mirror_ids:
+            draft.put_volume_group(replace(group, lag_bounds=bounds, mirrors=mirrors))
+    message = f"node {node_id} went back to an earlier state, as when its disk is put back: {command.evidence}"
+    if names := [copy.volume for copy in copies if copy.status == "present"]:
+        message += (
+            f". Its volumes ({', '.join(names[:5])}{', …' * (len(names) > 5)}) may lack their last writes; their last"
+            " backups from before are kept, and `hivemind volume kept ls` lists the newer data of their copies"
+        )
+    message += f". `hivemind alert ack {AlertKind.DISK_REVERTED.id_of(node_id)}` ends this alert"
+    severity = Severity.CRITICAL if names else Severity.WARNING
+    alert.raise_kind(draft, AlertKind.DISK_REVERTED, node_id, severity, f"node/{node_id}", message)
     return Done()
 
 
@@ -140,11 +187,19 @@ def forget_cluster(draft: Draft, former_id: str) -> None:
 
 
 def _put_live(
-    draft: Draft, volume: str, node_id: str, engine_name: str, line: str, status: Literal["new", "present", "missing"]
+    draft: Draft,
+    volume: str,
+    node_id: str,
+    engine_name: str,
+    line: str,
+    status: Literal["new", "present", "missing"],
+    load: DumpLoad | None = None,
 ) -> None:
     before = find_live_copy(draft.state, volume, node_id)
     key = live_id(volume, node_id)
-    draft.put(LiveCopy(id=key, volume=volume, node_id=node_id, engine_name=engine_name, line=line, status=status))
+    draft.put(
+        LiveCopy(id=key, volume=volume, node_id=node_id, engine_name=engine_name, line=line, status=status, load=load)
+    )
     was_missing = before is not None and before.status == "missing"
     if status == "missing" and not was_missing:
         resources = [f"volume/{volume}", f"node/{node_id}"]
@@ -171,6 +226,40 @@ def delete_kept(draft: Draft, command: DeleteKeptCopy) -> AnyOutcome:
     copy = draft.state.kept_copies.get(command.copy_id)
     if copy is None:
         return not_found("kept copy", command.copy_id)
+    _discard_kept(draft, copy)
+    return Done()
+
+
+def expire(draft: Draft, command: ExpireKeptCopy) -> AnyOutcome:
+    copy = draft.state.kept_copies.get(command.copy_id)
+    if copy is None or not may_expire(draft.state, copy):
+        return conflict(f"kept copy {command.copy_id} is gone, or is needed again")
+    _discard_kept(draft, copy)
+    return Done()
+
+
+def keep_for_undo(draft: Draft, command: KeepForUndo) -> AnyOutcome:
+    state, key = draft.state, copy_id(command.engine_name)
+    live, volume = find_live_copy(state, command.volume, command.node_id), state.volumes.get(command.volume)
+    if volume is None or live is None or live.engine_name != command.source:
+        return conflict(f"volume {command.volume!r} has got other data meanwhile")
+    is_live = bool(state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, command.engine_name))
+    if is_live or key in state.kept_copies or key in state.discarded_copies:
+        return conflict(f"the copy of volume {command.volume!r} has a record already")
+    found = FoundCopy(
+        volume=volume.name, namespace=volume.namespace, engine_name=command.engine_name, reason="replaced"
+    )
+    _keep(draft, command.node_id, found, Undo(cause=command.cause, index=draft.index, is_sync=command.is_sync))
+    return Done()
+
+
+def hold(draft: Draft, copy: KeptCopy) -> None:
+    """Keep a copy from expiring. It is announced with its node's next report."""
+    if copy.undo is not None:
+        draft.put(replace(copy, undo=replace(copy.undo, expires=False), found=False))
+
+
+def _discard_kept(draft: Draft, copy: KeptCopy) -> None:
     emit(draft, EventType.KEPT_COPY_DELETED, copy)
     _forget_unused(draft, copy.id)
     draft.put(
@@ -178,10 +267,9 @@ def delete_kept(draft: Draft, command: DeleteKeptCopy) -> AnyOutcome:
             id=copy.id, volume=copy.volume, namespace=copy.namespace, node_id=copy.node_id, engine_name=copy.engine_name
         )
     )
-    return Done()
 
 
-def _keep(draft: Draft, node_id: str, found: FoundCopy) -> KeptCopy:
+def _keep(draft: Draft, node_id: str, found: FoundCopy, undo: Undo | None = None) -> KeptCopy:
     copy = KeptCopy(
         id=copy_id(found.engine_name),
         volume=found.volume,
@@ -190,6 +278,9 @@ def _keep(draft: Draft, node_id: str, found: FoundCopy) -> KeptCopy:
         engine_name=found.engine_name,
         reason=found.reason,
         kept_at_s=draft.time_s,
+        # The node has had it a moment ago, and an undo must not wait until the node has measured it.
+        found=undo is not None and undo.expires,
+        undo=undo,
     )
     draft.put(copy)
     emit(draft, EventType.KEPT_COPY_CREATED, copy)
@@ -202,7 +293,7 @@ def _forget_unused(draft: Draft, key: str) -> None:
         draft.delete(DiscardedCopy, key)
     copy = draft.state.kept_copies.get(key)
     if copy is not None:
-        _resolve(draft, AlertKind.COPY_KEPT, key)
+        alert.resolve_kind(draft, AlertKind.COPY_KEPT, key)
         draft.delete(KeptCopy, key)
         _update_missing_alert(draft, copy.volume)
 
@@ -224,7 +315,7 @@ def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
     for name in command.present:
         copy = find_live_copy(draft.state, name.volume, node_id)
         if copy is not None and copy.engine_name == name.engine_name:
-            make_live(draft, copy.volume, node_id, copy.engine_name, line=copy.line)
+            make_live(draft, copy.volume, node_id, copy.engine_name, line=copy.line, load=copy.load)
     for name in command.absent:
         _note_absent(draft, node_id, name)
     state = draft.state
@@ -239,7 +330,7 @@ def _note_absent(draft: Draft, node_id: str, name: CopyName) -> None:
     state, key = draft.state, copy_id(name.engine_name)
     live, kept = find_live_copy(state, name.volume, node_id), state.kept_copies.get(key)
     if live is not None and live.engine_name == name.engine_name and live.status == "present":
-        _put_live(draft, live.volume, node_id, live.engine_name, live.line, "missing")
+        _put_live(draft, live.volume, node_id, live.engine_name, live.line, "missing", live.load)
     unused = kept or state.discarded_copies.get(key)
     if unused is not None and unused.node_id == node_id:
         if kept is not None:
@@ -259,7 +350,9 @@ def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
         draft.delete(DiscardedCopy, key)
     copy = replace(copy or _keep(draft, node_id, found), node_id=node_id, found=True, size=found.size)
     draft.put(copy)
-    _raise(draft, AlertKind.COPY_KEPT, key, Severity.WARNING, f"kept-copy/{key}", describe_kept(copy))
+    if not copy.expires:
+        severity = Severity.CRITICAL if copy.reason == "newer" else Severity.WARNING
+        alert.raise_kind(draft, AlertKind.COPY_KEPT, key, severity, f"kept-copy/{key}", describe_kept(copy))
     _update_missing_alert(draft, copy.volume)
 
 
@@ -270,25 +363,15 @@ def _update_missing_alert(draft: Draft, name: str) -> None:
     volume = draft.state.volumes.get(name)
     missing = [copy.node_id for copy in list_live_copies(draft.state, name) if copy.status == "missing"]
     if volume is None or not missing:
-        _resolve(draft, AlertKind.VOLUME_MISSING, name)
+        alert.resolve_kind(draft, AlertKind.VOLUME_MISSING, name)
         return
     message = describe_missing(draft.state, volume, volume.node_id if volume.node_id in missing else missing[0])
-    _raise(draft, AlertKind.VOLUME_MISSING, name, Severity.CRITICAL, f"volume/{name}", message)
+    alert.raise_kind(draft, AlertKind.VOLUME_MISSING, name, Severity.CRITICAL, f"volume/{name}", message)
 
 
-def _raise(draft: Draft, kind: AlertKind, subject: str, severity: Severity, resource: str, message: str) -> None:
-    raised = Alert(
-        id=kind.id_of(subject),
-        severity=severity,
-        resource=resource,
-        message=message,
-        created_at_s=draft.time_s,
-        kind=kind,
-        subject=subject,
-    )
-    alert.raise_alert(draft, RaiseAlert(raised))
+def raise_restore_alert(draft: Draft, volume: str, message: str) -> None:
+    alert.raise_kind(draft, AlertKind.RESTORE_FAILED, volume, Severity.CRITICAL, f"volume/{volume}", message)
 
 
-def _resolve(draft: Draft, kind: AlertKind, subject: str) -> None:
-    if kind.id_of(subject) in draft.state.alerts:
-        alert.resolve(draft, ResolveAlert(kind.id_of(subject)))
+def resolve_restore_alert(draft: Draft, volume: str) -> None:
+    alert.resolve_kind(draft, AlertKind.RESTORE_FAILED, volume)

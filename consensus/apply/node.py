@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import address, subnets, update_snapshot, volume_group
+from consensus.apply import address, alert, subnets, update_snapshot, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import release
 from consensus.commands import (
@@ -18,14 +18,17 @@ from consensus.commands import (
     ReportFacts,
     ReportPaths,
     ReportPorts,
+    ResolveAlert,
     SetMaintenance,
     SetNodeStatus,
     StartNode,
 )
+from consensus.model.alert import AlertKind
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.leaving import explain_last
 from consensus.queries.volume_moves import list_last_copies, list_written
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)
@@ -176,6 +179,8 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
+    if command.unless_last and (reason := explain_last(draft.state, node.id)):
+        return conflict(reason)
     # All nodes must use the same order, because the ids of the successors depend on it.
     tasks = sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id)
     at_work = len(draft.state.list_unfinished_tasks(node.id))
@@ -195,6 +200,9 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     address.forget_node(draft, node.id)
     volume_group.forget_node(draft, node.id)
     update_snapshot.forget_node(draft, node.id)
+    for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED):
+        if kind.id_of(node.id) in draft.state.alerts:
+            alert.resolve(draft, ResolveAlert(kind.id_of(node.id)))
     subnets.settle(draft)
     return Done()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import rows
+from consensus.apply import alert, rows
 from consensus.apply.draft import Draft
 from consensus.apply.pipeline_run import begin, end_as, resolve_alert, runs_of
 from consensus.commands import (
@@ -12,12 +12,15 @@ from consensus.commands import (
     DeletePipeline,
     PinHostKey,
     PushToPipeline,
+    ReportPoll,
     RollBackPipeline,
     SchedulePipeline,
     SetPipelineHook,
     TriggerPipeline,
     UpdatePipeline,
+    WatchStackFiles,
 )
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
@@ -33,6 +36,9 @@ from consensus.store.state import State
 
 DELIVERIES = 50
 """How many ids of requests to a webhook are remembered."""
+
+
+_MOST_READ_PATHS = 200
 
 
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
@@ -63,13 +69,41 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     refusal = _unknown_secret(draft, row)
     if refusal is not None:
         return refusal
-    draft.put(row)
+    # The new settings may have mended the polls, or ended them.
+    _put_poll_error(draft, row, "")
     if row.owner != known.owner:
         # Their commits may be from a branch or a repository of the earlier owner's choice.
         for run in runs_of(draft.state, row.name):
             if run.status is PipelineRunStatus.PENDING and run.commit is not None:
                 end_as(draft, run, PipelineRunStatus.CANCELED, "the stack got another owner before this run began")
     _update_previews(draft, row)
+    return Done()
+
+
+def report_poll(draft: Draft, command: ReportPoll) -> AnyOutcome:
+    known = draft.state.pipelines.get(command.name)
+    if known is None:
+        return not_found("pipeline", command.name)
+    _put_poll_error(draft, known if command.error else replace(known, seen_at_s=draft.time_s), command.error)
+    return Done()
+
+
+def _put_poll_error(draft: Draft, pipeline: Pipeline, error: str) -> None:
+    draft.put(replace(pipeline, poll_error=error))
+    kind, name = AlertKind.POLL_FAILED, pipeline.name
+    if error:
+        message = f"the repository of pipeline {name} cannot be read, so pushes are not deployed: {error}"
+        alert.raise_kind(draft, kind, name, Severity.WARNING, f"pipeline/{name}", message)
+    else:
+        alert.resolve_kind(draft, kind, name)
+
+
+def watch_files(draft: Draft, command: WatchStackFiles) -> AnyOutcome:
+    known = draft.state.pipelines.get(command.name)
+    if known is None:
+        return not_found("pipeline", command.name)
+    paths = sorted({*command.paths, *(() if command.is_whole else known.read_paths)})
+    draft.put(replace(known, read_paths=tuple(paths) if len(paths) <= _MOST_READ_PATHS else (".",)))
     return Done()
 
 
@@ -115,6 +149,7 @@ def remove(draft: Draft, name: str) -> Done:
         if notice.run.pipeline == name:
             draft.delete(PipelineNotice, notice.id)
     resolve_alert(draft, name)
+    alert.resolve_kind(draft, AlertKind.POLL_FAILED, name)
     draft.emit(EventType.PIPELINE_DELETED, [f"pipeline/{name}"], name=name)
     draft.delete(Pipeline, name)
     return Done()

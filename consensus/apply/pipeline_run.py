@@ -17,11 +17,9 @@ from consensus.commands import (
     DeployPipelineRun,
     EndPipelineNotice,
     EndPipelineRun,
-    RaiseAlert,
     RerunPipeline,
-    ResolveAlert,
 )
-from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
@@ -184,23 +182,13 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
 
 
 def _raise_alert(draft: Draft, run: PipelineRun) -> None:
-    kind = AlertKind.PIPELINE_FAILED
-    raised = Alert(
-        id=kind.id_of(run.pipeline),
-        severity=Severity.WARNING,
-        resource=f"pipeline/{run.pipeline}",
-        message=f"run {run.number} of pipeline {run.pipeline}: {run.message.partition(chr(10))[0]}",
-        created_at_s=draft.time_s,
-        kind=kind,
-        subject=run.pipeline,
-    )
-    alert.raise_alert(draft, RaiseAlert(raised))
+    name = run.pipeline
+    message = f"run {run.number} of pipeline {name}: {run.message.partition(chr(10))[0]}"
+    alert.raise_kind(draft, AlertKind.PIPELINE_FAILED, name, Severity.WARNING, f"pipeline/{name}", message)
 
 
 def resolve_alert(draft: Draft, pipeline: str) -> None:
-    alert_id = AlertKind.PIPELINE_FAILED.id_of(pipeline)
-    if alert_id in draft.state.alerts:
-        alert.resolve(draft, ResolveAlert(alert_id))
+    alert.resolve_kind(draft, AlertKind.PIPELINE_FAILED, pipeline)
 
 
 def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:

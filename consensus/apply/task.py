@@ -10,7 +10,7 @@ from consensus.apply import run, versions
 from consensus.apply.draft import Draft
 from consensus.apply.volume import bind_first
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
-from consensus.log.features import NAMES_PER_NAMESPACE
+from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE
 from consensus.model.app import App
 from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
@@ -19,6 +19,7 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
+from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.queries.volume_groups import may_mount_on
 from consensus.queries.volume_moves import find_resuming_node
 from consensus.queries.writers import waits_for_node
@@ -92,6 +93,8 @@ def create(draft: Draft, command: CreateTasks) -> AnyOutcome:
     slots, state = frozenset(command.slots), draft.state
     replicas = map(state.tasks.__getitem__, state.task_ids_by_app.get(app.name, ()))
     tasks = [task for task in replicas if task.slot in slots and task.wanted and task.revision == revision]
+    if state.feature_level >= AWAITED_REPLICAS:
+        tasks = [task for task in tasks if not is_on_lost_node(state, task)]
     filled = {task.slot for task in tasks if not state.is_outdated(task)}
     for slot in command.slots:
         if slot not in filled and (slot in app.places or not app.spec.is_global):

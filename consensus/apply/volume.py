@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup, copy_record, update_snapshot, volume_group
+from consensus.apply import backup, cluster_image, copy_record, update_snapshot, volume_group
 from consensus.apply.draft import Draft
-from consensus.commands import CreateVolume, DeleteVolume, SealMountOptions, SetVolumePolicy
+from consensus.commands import CreateVolume, DeleteVolume, RemoveImageName, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.task import Task
@@ -110,5 +110,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
         update_snapshot.forget_volume(draft, volume)
         volume_group.leave_group(draft, volume.name, deleted=True)
         copy_record.delete_data(draft, volume)
+        if volume.type == "folder":
+            cluster_image.remove_name(draft, RemoveImageName(namespace=volume.namespace, image=volume.image))
         draft.delete(Volume, volume.name)
     return refusal or Done()

@@ -1,4 +1,4 @@
-"""The commands that give a volume other data: after a restore or a move, from a kept copy, or empty."""
+"""The commands that give a volume other data: after a restore or a move, from a kept copy, by an undo, or empty."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from msgspec.structs import replace
 
 from consensus.apply import copy_record, volume_group
 from consensus.apply.draft import Draft
-from consensus.apply.task import forget
+from consensus.apply.task import forget, retire
 from consensus.apply.volume import bind_first, provide_volumes, used_by
-from consensus.commands import BindVolume, ClaimCopy, ResetVolume, RestoreKeptCopy
-from consensus.model.copy_record import copy_id
+from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
+from consensus.model.copy_record import KeptCopy, Undo, copy_id
 from consensus.model.event import EventType
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
-from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import (
     find_live_copy,
     is_away,
@@ -22,8 +22,11 @@ from consensus.queries.copy_records import (
     list_blocking_users,
     list_live_copies,
 )
+from consensus.queries.lost_replicas import list_succeeded
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import make_owner_labels
+from consensus.queries.undo import can_undo, explain_loading
+from consensus.queries.volume_groups import find_companions, list_with_data
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 
@@ -42,7 +45,7 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         return refusal
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
         return conflict(f"the new data of volume {volume.name!r} was deleted meanwhile")
-    volume_group.leave_group(draft, volume.name)
+    volume_group.exchange_data(draft, volume.name, command.node_id, command.engine_name)
     if volume.node_id is None:
         volume_group.set_default_policy(draft, volume.name)
     source = find_live_copy(state, volume.name, volume.node_id)
@@ -50,7 +53,8 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         copy_record.discard(draft, volume, source, moved=True)
         _switch(draft, volume, command.node_id, command.engine_name, line=source.line)
     else:
-        _switch(draft, volume, command.node_id, command.engine_name, line=draft.mint())
+        order = Undo(cause=command.cause, index=draft.index) if command.cause else None
+        _switch(draft, volume, command.node_id, command.engine_name, line=draft.mint(), order=order)
     return Done()
 
 
@@ -71,14 +75,83 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
     users = list_blocking_users(state, volume, copy.node_id)
     if users:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
-    volume_group.leave_group(draft, name)
-    copy_record.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=command.volume)
+    _put_back(draft, volume, copy, _make_lasting(draft, f"the restore of kept copy {copy.id}"))
+    return Done()
+
+
+def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
+    state = draft.state
+    volume, copy = state.volumes.get(command.name), state.kept_copies.get(command.copy_id)
+    if volume is None:
+        return not_found("volume", command.name)
+    if copy is None or copy.undo is None or copy.volume != volume.name:
+        return conflict(f"kept copy {command.copy_id} is gone, or has no earlier data of volume {short(volume.name)!r}")
+    if loading := explain_loading(state, volume):
+        return conflict(f"{loading}: wait for its end")
+    # What nobody could look at may have been replaced for long, so that the present data is worth as much.
+    order = Undo(cause="an undo", index=draft.index, expires=copy.expires)
+    return _go_back(draft, volume, copy, order) or Done()
+
+
+def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
+    state, name = draft.state, command.volume
+    live, volume = find_live_copy(state, name, command.node_id), state.volumes.get(name)
+    if volume is None or live is None or live.load is None or live.engine_name != command.engine_name:
+        return conflict(f"no dump is being restored to volume {short(name)!r}")
+    draft.put(replace(live, load=None))
+    if command.is_whole:
+        copy_record.resolve_restore_alert(draft, name)
+        return Done()
+    copy, cause = state.kept_copies.get(live.load.undo_id), f"the return from the failed restore of {live.load.backup}"
+    way = "restore the dump again"
+    if copy is not None:
+        if _go_back(draft, volume, copy, Undo(cause=cause)) is None:
+            return Done()
+        copy_record.hold(draft, copy)
+        command_line = f"hivemind volume undo {in_command(name, volume.namespace)}"
+        way += f", or go back to the data from before, which is on node {copy.node_id}, with `{command_line}`"
+    problem = f"the restore of {live.load.backup} has failed, and volume {short(name)} may have only a part of it"
+    copy_record.raise_restore_alert(draft, name, f"{problem}: {way}")
+    return Done()
+
+
+def _go_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
+    """Give the volume a kept copy while its apps run, and replace their replicas. A refusal has changed nothing."""
+    state, name = draft.state, short(volume.name)
+    if not copy.found or is_away(state, copy.node_id):
+        return conflict(f"the earlier data is on node {copy.node_id}, which is away or has not reported it yet")
+    users = [task for task in list_active_users(state, volume.name) if task.node_id is not None]
+    if run := next((task.run for task in users if task.run), ""):
+        return conflict(f"volume {name!r} is used by run {run}: wait for its end")
+    if volume.node_id not in (None, copy.node_id) and not is_away(state, str(volume.node_id)):
+        others = set(list_with_data(state, find_companions(state, volume.name), str(volume.node_id))) - {volume.name}
+        if others:
+            return conflict(
+                f"the earlier data is on node {copy.node_id}, and volume {short(min(others))!r}, which is mounted with"
+                f" {name!r}, is on node {volume.node_id}: move the volumes to node {copy.node_id} first"
+            )
+    _put_back(draft, volume, copy, order)
+    for task in users:
+        # The other replicas of a global app have data of their own.
+        if task.id in draft.state.tasks and task.node_id in (volume.node_id, copy.node_id):
+            retire(draft, task)
+    return None
+
+
+def _make_lasting(draft: Draft, cause: str) -> Undo | None:
+    """Return the note for data that `cause` replaces, and that stays until a user deletes it."""
+    return Undo(cause=cause, index=draft.index, expires=False) if can_undo(draft.state) else None
+
+
+def _put_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo | None) -> None:
+    state, name = draft.state, volume.name
+    volume_group.exchange_data(draft, name, copy.node_id, copy.engine_name)
+    copy_record.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=short(name))
     for other in map(state.live_copies.__getitem__, state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, copy.engine_name)):
         # The machine's former node may still have a record of it.
         if (other.volume, other.node_id) != (name, volume.node_id):
             copy_record.disown(draft, other)
-    _switch(draft, volume, copy.node_id, copy.engine_name, line=draft.mint())
-    return Done()
+    _switch(draft, volume, copy.node_id, copy.engine_name, line=draft.mint(), order=order)
 
 
 def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
@@ -92,10 +165,13 @@ def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
     missing = [copy.node_id for copy in list_live_copies(state, volume.name) if copy.status == "missing"]
     volume_group.leave_group(draft, volume.name)
     if is_away(state, home):
-        refusal = used_by(volume.name, [task for task in list_active_users(state, volume.name) if task.node_id == home])
-        if refusal is not None:
+        users = [task for task in list_active_users(state, volume.name) if task.node_id == home]
+        succeeded = list_succeeded(state, users)
+        if (refusal := used_by(volume.name, [task for task in users if task not in succeeded])) is not None:
             return refusal
-        copy_record.retire(draft, volume, home, "replaced")
+        for task in succeeded:
+            forget(draft, task, recreate=False)
+        copy_record.retire(draft, volume, home, "replaced", _make_lasting(draft, "a reset"))
         draft.put(replace(volume, node_id=None))
         missing = [node_id for node_id in missing if node_id != home]
     elif not missing:
@@ -137,8 +213,10 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
     return Done()
 
 
-def _switch(draft: Draft, volume: Volume, node_id: str, engine_name: str, *, line: str) -> None:
-    """Make a copy the volume's data, and keep the data that it replaces.
+def _switch(
+    draft: Draft, volume: Volume, node_id: str, engine_name: str, *, line: str, order: Undo | None = None
+) -> None:
+    """Make a copy the volume's data, and keep the data that `order` replaces.
 
     Without `engine_name` the copy was made below feature level 4, and its node claims it.
     """
@@ -146,7 +224,8 @@ def _switch(draft: Draft, volume: Volume, node_id: str, engine_name: str, *, lin
         home = find_live_copy(draft.state, volume.name, volume.node_id)
         if home is not None and home.status == "missing":
             _replace_waiting(draft, volume.name, volume.node_id)
-        copy_record.retire(draft, volume, volume.node_id, "replaced")
+        copy_record.retire(draft, volume, volume.node_id, "replaced", order)
+    copy_record.resolve_restore_alert(draft, volume.name)
     copy_record.retire(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
     if engine_name:

@@ -13,14 +13,17 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.commands import (
     ArrangeGroups,
+    BoundLags,
     ExtendLease,
     ForgetMirrors,
+    NoteRoom,
     ReportFence,
     ReportMirror,
     ReportPool,
     SetVolumePolicy,
 )
 from consensus.commands.volume_group import GroupPlan
+from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory, memory_bytes, unreadable
 from consensus.model.volume import Volume
@@ -35,6 +38,7 @@ from consensus.model.volume_group import (
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.undo import can_undo
 from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool, list_with_data, make_default_policy
 
 
@@ -215,6 +219,20 @@ def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
         draft.put_volume_group(replace(group, keys=keys))
 
 
+def exchange_data(draft: Draft, volume: str, node_id: str, engine_name: str) -> None:
+    """Prepare the volume's group, before the copy `engine_name` on the node becomes the volume's data.
+
+    In the writer's pool the mirrors stay, and get only the differences. In the new epoch none takes over before that.
+    """
+    state = draft.state
+    group = find_group(state, volume)
+    is_in_place = group is not None and group.writer == node_id and is_pooled(engine_name) and can_undo(state)
+    if group is None or not is_in_place or group.handover or group.failover or has_lost_writer(state, group):
+        leave_group(draft, volume)
+    else:
+        draft.put_volume_group(replace(group, epoch=draft.index, mirrors=tuple(map(Mirror, group.mirror_ids))))
+
+
 def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
     group = require_group(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
@@ -224,6 +242,22 @@ def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
     reported = Mirror(command.node_id, command.current)
     mirrors = tuple(reported if mirror.node_id == command.node_id else mirror for mirror in group.mirrors)
     draft.put_volume_group(replace(group, mirrors=mirrors))
+    return Done()
+
+
+def bound_lags(draft: Draft, command: BoundLags) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    draft.put_volume_group(replace(group, lag_bounds=command.bounds))
+    return Done()
+
+
+def note_room(draft: Draft, command: NoteRoom) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    draft.put_volume_group(replace(group, no_room=command.problem))
     return Done()
 
 

@@ -23,12 +23,14 @@ from consensus.commands import (
     StopForHandover,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.model.copy_record import copy_id, is_pooled
+from consensus.log.features import UNDO
+from consensus.model.copy_record import DumpLoad, copy_id, is_pooled
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.undo import explain_loading
 from consensus.queries.volume_groups import (
     can_have_pool,
     explain_spread,
@@ -144,6 +146,9 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     users = list_placed_users(draft.state, group)
     if run := next((each.run for each in users if each.run), ""):
         return conflict(f"run {run} uses the volumes, so the move waits for its end")
+    for name in group.volumes:
+        if loading := explain_loading(draft.state, draft.state.volumes[name]):
+            return conflict(f"{loading}, so the move waits for its end")
     draft.put_volume_group(replace(group, handover=replace(handover, stage="stopping")))
     for each in users:
         task.retire(draft, each)
@@ -164,7 +169,7 @@ def finish_handover(draft: Draft, command: FinishHandover) -> AnyOutcome:
         source = find_live_copy(draft.state, name, group.writer)
         assert source is not None
         copy_record.discard(draft, draft.state.volumes[name], source, moved=True)
-        _bind(draft, name, handover.to, command.engine_names[name], source.line)
+        _bind(draft, name, handover.to, command.engine_names[name], source.line, source.load)
     _change_writer(draft, replace(group, handover=None), handover.to)
     _emit(draft, EventType.VOLUME_MOVED, group, handover.to, reason=handover.reason)
     return Done()
@@ -223,7 +228,8 @@ def delay_failover(draft: Draft, command: DelayFailover) -> AnyOutcome:
     group, failover = found
     if failover.ordered != command.ordered:
         return conflict("a user has ordered the failover meanwhile")
-    draft.put_volume_group(replace(group, failover=replace(failover, ordered=False, to="", problem=command.problem)))
+    failover = replace(failover, ordered=False, to="", problem=command.problem, lacks_copy=command.lacks_copy)
+    draft.put_volume_group(replace(group, failover=failover))
     return Done()
 
 
@@ -254,7 +260,7 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         copy_record.retire(draft, draft.state.volumes[name], group.writer, "failed_over")
         # A copy that a person has accepted may be older than the backups, which then must not be thinned out.
         line = draft.mint() if source is None or failover.ordered else source.line
-        _bind(draft, name, to, command.engine_names[name], line)
+        _bind(draft, name, to, command.engine_names[name], line, None if source is None else source.load)
     _change_writer(draft, replace(group, failover=None, promotion=promotion), to)
     losses = {"lag_s": promotion.lag_s, "most_lost_s": promotion.most_lost_s, "ordered": failover.ordered}
     _emit(draft, EventType.VOLUME_FAILED_OVER, group, to, data_at=format_utc(promotion.data_at_s), **losses)
@@ -272,11 +278,12 @@ def _check_copies(draft: Draft, volumes: list[str], engine_names: Mapping[str, s
     return None
 
 
-def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str) -> None:
+def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str, load: DumpLoad | None = None) -> None:
+    """`load`: a dump that the copy has a part of. The node then ends that restore."""
     volume = draft.state.volumes[name]
     copy_record.retire(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
-    copy_record.make_live(draft, name, node_id, engine_name, line=line)
+    copy_record.make_live(draft, name, node_id, engine_name, line=line, load=load)
 
 
 def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
@@ -284,8 +291,11 @@ def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
     former = group.writer
     others = [each for each in (*group.mirror_ids, former) if each != to and is_member(draft.state, each)]
     changed = replace(group, writer=to, epoch=draft.index, mirrors=tuple(map(Mirror, others)))
+    if draft.state.feature_level >= UNDO:
+        # It was about a move from the former writer.
+        changed = replace(changed, setback=None)
     if to != former:
-        changed = replace(changed, long_lease_s=0.0, extended_at=0)
+        changed = replace(changed, long_lease_s=0.0, extended_at=0, lag_bounds={}, no_room="")
         if group.fence != "off":
             changed = replace(changed, fence="wanted", unfenced="")
     put_group(draft, changed)

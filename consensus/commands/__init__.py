@@ -11,6 +11,7 @@ alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps, as users change them
 backup.py          scheduled backups
 certificate.py     certificates of domains
+clock.py           what the leader mends after a clock was wrong
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         founding, and the cluster's own secrets
 cluster_image.py   images that the cluster itself holds
@@ -69,9 +70,11 @@ from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnon
 from consensus.commands.app import DeleteApp, DeployApp, PlaceGlobalApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.commands.backup import (
     BeginBackup,
+    BeginVerification,
     CreateBackupSchedule,
     DeleteBackupSchedule,
     EndBackup,
+    EndVerification,
     TriggerBackup,
     UpdateBackupSchedule,
 )
@@ -86,6 +89,7 @@ from consensus.commands.certificate import (
     ReportOrder,
     RequestCertificate,
 )
+from consensus.commands.clock import RewindSchedules
 from consensus.commands.cloud import (
     CreateCloudMachine,
     CreateCloudProvider,
@@ -164,12 +168,14 @@ from consensus.commands.pipeline import (
     EndPipelineRun,
     PinHostKey,
     PushToPipeline,
+    ReportPoll,
     RerunPipeline,
     RollBackPipeline,
     SchedulePipeline,
     SetPipelineHook,
     TriggerPipeline,
     UpdatePipeline,
+    WatchStackFiles,
 )
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.priority import CreatePriorityClass, DeletePriorityClass
@@ -210,17 +216,23 @@ from consensus.commands.volume import (
     CreateVolume,
     DeleteKeptCopy,
     DeleteVolume,
+    EndDumpLoad,
+    ExpireKeptCopy,
+    KeepForUndo,
     RecordUpdateSnapshot,
     RenewCopy,
     ReportCopies,
+    ReportReversion,
     ResetVolume,
     RestoreKeptCopy,
     SealMountOptions,
+    UndoVolume,
 )
 from consensus.commands.volume_group import (
     ArrangeGroups,
     BeginFailover,
     BeginHandover,
+    BoundLags,
     CancelFailover,
     CancelHandover,
     DelayFailover,
@@ -229,6 +241,7 @@ from consensus.commands.volume_group import (
     FinishFailover,
     FinishHandover,
     ForgetMirrors,
+    NoteRoom,
     PromoteCopy,
     ReportFence,
     ReportMirror,
@@ -317,6 +330,12 @@ AnyCommand = (
     | DeleteKeptCopy
     | ClaimCopy
     | RenewCopy
+    | RewindSchedules
+    | ReportReversion
+    | KeepForUndo
+    | UndoVolume
+    | ExpireKeptCopy
+    | EndDumpLoad
     | RecordUpdateSnapshot
     | SetVolumePolicy
     | BeginHandover
@@ -337,6 +356,8 @@ AnyCommand = (
     | ForgetMirrors
     | ReportFence
     | ExtendLease
+    | BoundLags
+    | NoteRoom
     | StopForHandover
     | FinishHandover
     | ReportCopies
@@ -346,6 +367,8 @@ AnyCommand = (
     | TriggerBackup
     | BeginBackup
     | EndBackup
+    | BeginVerification
+    | EndVerification
     | CreateNetworkPolicy
     | UpdateNetworkPolicy
     | DeleteNetworkPolicy
@@ -439,6 +462,8 @@ AnyCommand = (
     | SetPipelineHook
     | PinHostKey
     | PushToPipeline
+    | ReportPoll
+    | WatchStackFiles
     | RecordPullRequest
     | EndPreview
     | AdvancePreview

@@ -45,7 +45,8 @@ class BeginBackup(Command, frozen=True):
 class EndBackup(Command, frozen=True):
     """Backup `number` has ended, as its node reports, or the leader if that node is lost.
 
-    The other fields are those of `BackupResult`.
+    `stored_number` is the number in the backup's name, if the target had higher ones than the cluster knows of. The
+    other fields are those of `BackupResult`.
     """
 
     name: str
@@ -55,3 +56,21 @@ class EndBackup(Command, frozen=True):
     size_bytes: int = 0
     deleted: int = 0
     warning: str = ""
+    stored_number: int = 0
+
+
+class BeginVerification(Command, frozen=True):
+    """Has the volume's node read the newest backup back whole. `scheduled_at_s` is None at a user's request."""
+
+    name: str
+    scheduled_at_s: float | None = None
+
+
+class EndVerification(Command, frozen=True):
+    """Verification `number` has ended. The other fields are those of `BackupResult`."""
+
+    name: str
+    number: int
+    error: str = ""
+    stored: str = ""
+    size_bytes: int = 0

@@ -63,10 +63,14 @@ class ChangeNodeLabels(Command, frozen=True):
 
 
 class RemoveNode(Command, frozen=True):
-    """Removes a node from the cluster. Refused while the node has unfinished tasks, except with `force`."""
+    """Removes a node from the cluster. Refused while the node has unfinished tasks, except with `force`.
+
+    With `unless_last`, it is also refused if no other node would be left for the apps.
+    """
 
     node_id: str
     force: bool = False
+    unless_last: bool = False
 
 
 class ReportPorts(Command, frozen=True):

@@ -82,6 +82,24 @@ class PushToPipeline(Command, frozen=True, omit_defaults=True):
     before: str | None = None
 
 
+class ReportPoll(Command, frozen=True, omit_defaults=True):
+    """A node has read the pipeline's repository; or with `error`, has failed to several times in a row."""
+
+    name: str
+    error: str = ""
+
+
+class WatchStackFiles(Command, frozen=True):
+    """A deploy has read `paths` of the repository outside of the stack's folder, so pushes that change them count.
+
+    After a deploy that has failed, `is_whole` is false, and the earlier paths stay.
+    """
+
+    name: str
+    paths: tuple[str, ...]
+    is_whole: bool
+
+
 class CancelPipelineRun(Command, frozen=True):
     """Ends a run, at a user's request. A deployment that has begun goes on."""
 

@@ -31,6 +31,7 @@ class PlaceTasks(Command, frozen=True):
 class CreateTasks(Command, frozen=True):
     """Creates replicas of the app's current generation for slots that are free or have an outdated replica.
 
+    From feature level 5 on, a replica on a lost node leaves its slot free.
     `revision` 0 means the app's present revision.
     """
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.copy_record import CopyName, FoundCopy
+from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 
@@ -34,7 +34,7 @@ class BindVolume(Command, frozen=True):
     """Records that a local volume's data is now on `node_id`, in the copy `engine_name`.
 
     Refused if the data is no longer on `expected`, or while a task uses the volume. The previous copy is kept, unless
-    the data was `moved` from it.
+    the data was `moved` from it. With a `cause` (`Undo.cause`), it is kept to undo that order.
     """
 
     name: str
@@ -42,6 +42,7 @@ class BindVolume(Command, frozen=True):
     node_id: str
     engine_name: str = ""
     moved: bool = False
+    cause: str = ""
 
 
 class DeleteVolume(Command, frozen=True):
@@ -71,6 +72,33 @@ class DeleteKeptCopy(Command, frozen=True):
     copy_id: str
 
 
+class KeepForUndo(Command, frozen=True, kw_only=True):
+    """A node has made `engine_name`, a copy of the volume's live copy `source`, which it is about to change.
+
+    `cause` and `is_sync` are those of `Undo`. Refused if `source` is not live.
+    """
+
+    volume: str
+    node_id: str
+    source: str
+    engine_name: str
+    cause: str
+    is_sync: bool = False
+
+
+class UndoVolume(Command, frozen=True):
+    """Gives a volume the kept copy `copy_id` back, and restarts its apps with it. Its present data is kept in turn."""
+
+    name: str
+    copy_id: str
+
+
+class ExpireKeptCopy(Command, frozen=True):
+    """The leader's decision that a copy which was kept for an undo may go. Refused for all other copies."""
+
+    copy_id: str
+
+
 class ClaimCopy(Command, frozen=True):
     """A node asks for the record of a volume's copy, of which the cluster has none there.
 
@@ -83,11 +111,31 @@ class ClaimCopy(Command, frozen=True):
 
 
 class RenewCopy(Command, frozen=True):
-    """A node is about to replace the contents of a live copy, which begins a new line. Refused if it is not live."""
+    """A node is about to replace the contents of a live copy, which begins a new line. Refused if it is not live.
+
+    With `load`, an app replaces them, and the volume does not move until EndDumpLoad.
+    """
 
     volume: str
     node_id: str
     engine_name: str
+    load: DumpLoad | None = None
+
+
+class EndDumpLoad(Command, frozen=True):
+    """The load of a dump into the live copy `engine_name` has ended. Unless `is_whole`, its old data returns."""
+
+    volume: str
+    node_id: str
+    engine_name: str
+    is_whole: bool
+
+
+class ReportReversion(Command, frozen=True):
+    """A node's disk went back to an earlier state, as `evidence` shows. Its volumes' data begins new lines."""
+
+    node_id: str
+    evidence: str
 
 
 class RecordUpdateSnapshot(Command, frozen=True):

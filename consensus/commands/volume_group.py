@@ -90,6 +90,7 @@ class DelayFailover(Command, frozen=True):
     failover: int
     ordered: bool
     problem: str
+    lacks_copy: bool = False
 
 
 class FinishFailover(Command, frozen=True):
@@ -142,6 +143,22 @@ class ExtendLease(Command, frozen=True):
 
     node_id: str
     seconds: float
+
+
+class BoundLags(Command, frozen=True):
+    """Replaces the group's `lag_bounds`. The leader commits it before a lease that would break one of them."""
+
+    group: str
+    epoch: int
+    bounds: dict[str, float]
+
+
+class NoteRoom(Command, frozen=True):
+    """Says why the group's apps could start on no node but its writer; "" if they could."""
+
+    group: str
+    epoch: int
+    problem: str
 
 
 class StopForHandover(Command, frozen=True):

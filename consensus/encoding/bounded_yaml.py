@@ -20,6 +20,8 @@ from consensus.model.expansion import MAX_DEPTH, Allowance, TooLarge, check_dept
 FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MAX_KEY_CHARACTERS = 4096
 """Readers repeat a key in the path of each value below it."""
+MAX_ITEMS = 100_000
+"""Of one list or mapping. Counting up to the limit of all values takes seconds."""
 _NO_BREAK = "\u00a0"
 _NO_BREAK_AS_SYNTAX = re.compile(rf"(-|[\w./-]+:)?{_NO_BREAK}")
 
@@ -64,7 +66,7 @@ class _Size:
     def __init__(self, characters: int = 0, *, anchor: str | None = None, is_mapping: bool = False) -> None:
         self.characters = characters
         self.values = 1
-        self.height = 0
+        self.height = self.items = 0
         self.anchor = anchor
         self.is_mapping = is_mapping
         self.expects_key = is_mapping
@@ -72,6 +74,9 @@ class _Size:
     def add(self, child: _Size) -> None:
         if self.expects_key and child.characters > MAX_KEY_CHARACTERS:
             raise TooLarge(f"a key has more than the limit of {MAX_KEY_CHARACTERS} characters")
+        self.items += not self.expects_key
+        if self.items > MAX_ITEMS:
+            raise TooLarge(f"a list or a mapping has more than {MAX_ITEMS:,} values (the limit)")
         self.characters += child.characters
         self.values += child.values - self.expects_key
         self.height = max(self.height, child.height + 1)

@@ -32,9 +32,11 @@ from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnon
 from consensus.commands.app import ScaleApp, StartApp, StopApp
 from consensus.commands.backup import (
     BeginBackup,
+    BeginVerification,
     CreateBackupSchedule,
     DeleteBackupSchedule,
     EndBackup,
+    EndVerification,
     TriggerBackup,
     UpdateBackupSchedule,
 )
@@ -49,6 +51,7 @@ from consensus.commands.certificate import (
     ReportOrder,
     RequestCertificate,
 )
+from consensus.commands.clock import RewindSchedules
 from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, ForgetCloudMachine, ReportCloudMachine
 from consensus.commands.cluster import FoundCluster, RotateMemberKey
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
@@ -58,7 +61,15 @@ from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.join_token import UseJoinToken
 from consensus.commands.login_provider import RecordProviderLogin
-from consensus.commands.node import EvacuateNode, ReportConditions, ReportDevices, ReportFacts, ReportPaths, ReportPorts
+from consensus.commands.node import (
+    EvacuateNode,
+    RemoveNode,
+    ReportConditions,
+    ReportDevices,
+    ReportFacts,
+    ReportPaths,
+    ReportPorts,
+)
 from consensus.commands.node_pool import ReportNodePool
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay
 from consensus.commands.pipeline import (
@@ -71,12 +82,14 @@ from consensus.commands.pipeline import (
     EndPipelineRun,
     PinHostKey,
     PushToPipeline,
+    ReportPoll,
     RerunPipeline,
     RollBackPipeline,
     SchedulePipeline,
     SetPipelineHook,
     TriggerPipeline,
     UpdatePipeline,
+    WatchStackFiles,
 )
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
@@ -106,17 +119,23 @@ from consensus.commands.volume import (
     ClaimCopy,
     CreateVolume,
     DeleteKeptCopy,
+    EndDumpLoad,
+    ExpireKeptCopy,
+    KeepForUndo,
     RecordUpdateSnapshot,
     RenewCopy,
     ReportCopies,
+    ReportReversion,
     ResetVolume,
     RestoreKeptCopy,
     SealMountOptions,
+    UndoVolume,
 )
 from consensus.commands.volume_group import (
     ArrangeGroups,
     BeginFailover,
     BeginHandover,
+    BoundLags,
     CancelFailover,
     CancelHandover,
     DelayFailover,
@@ -125,6 +144,7 @@ from consensus.commands.volume_group import (
     FinishFailover,
     FinishHandover,
     ForgetMirrors,
+    NoteRoom,
     PromoteCopy,
     ReportFence,
     ReportMirror,
@@ -142,6 +162,7 @@ from consensus.model.certificate import Certificate
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cluster import Cluster
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.copy_record import FoundCopy
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.devices import is_cdi_name
@@ -157,12 +178,15 @@ from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.origin import Origin
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
+from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
 from consensus.model.task import TaskStatus
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
+from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGroup
 from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
@@ -223,6 +247,19 @@ GIT_STACKS = 4
 """From this level on, a pipeline can deploy a stack."""
 FINDINGS = 5
 """From this level on, tasks have findings, cloud machines a stage, and closed domains their reasons."""
+AWAITED_REPLICAS = 5
+"""From this level on, a replica on a lost node stays beside its successor until that serves."""
+WRITERS_STAY_UP = 5
+"""From this level on, a writer's copies can renew its lease, the log bounds their lag, and a writer is also lost when
+its pool or its engine is."""
+UNDO = 5
+"""From this level on, what replaces a volume's data keeps it for a while, and the state has the loads of dumps."""
+OBSERVED_SYNC = 5
+"""From this level on, the state says when a repository was last read, and which of its files a stack has read."""
+VERIFIED_BACKUPS = 5
+"""From this level on, backup schedules can read their backups back."""
+COMPARED_AGES = 5
+"""From this level on, the cluster alerts about wrong clocks and about disks that went back to an earlier state."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -335,6 +372,18 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ForgetMirrors: 4,
     ReportFence: 4,
     ExtendLease: 4,
+    BoundLags: WRITERS_STAY_UP,
+    NoteRoom: WRITERS_STAY_UP,
+    ReportReversion: COMPARED_AGES,
+    RewindSchedules: COMPARED_AGES,
+    KeepForUndo: UNDO,
+    UndoVolume: UNDO,
+    ExpireKeptCopy: UNDO,
+    EndDumpLoad: UNDO,
+    BeginVerification: VERIFIED_BACKUPS,
+    ReportPoll: OBSERVED_SYNC,
+    WatchStackFiles: OBSERVED_SYNC,
+    EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,
     FinishHandover: 4,
 }
@@ -439,6 +488,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Pipeline, "owner"): 4,
     (Pipeline, "preview_of"): 4,
     (Pipeline, "deployed"): GIT_STACKS,
+    **{(Pipeline, name): OBSERVED_SYNC for name in ("seen_at_s", "poll_error", "read_paths")},
     (UpdatePipeline, "owner"): 4,
     (PushToPipeline, "before"): ORDERED_PUSHES,
     (ApiKey, "parent_id"): 4,
@@ -466,6 +516,14 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (CloudMachine, "stage"): FINDINGS,
     (CloudMachine, "failure"): FINDINGS,
     (ReportCloudMachine, "stage"): FINDINGS,
+    (StoragePoolReport, "has_failed"): WRITERS_STAY_UP,
+    **{(kind, "lacks_copy"): WRITERS_STAY_UP for kind in (DelayFailover, Failover)},
+    **{(VolumeGroup, name): WRITERS_STAY_UP for name in ("lag_bounds", "no_room")},
+    (BindVolume, "cause"): UNDO,
+    (RenewCopy, "load"): UNDO,
+    (RemoveNode, "unless_last"): 5,
+    (EndBackup, "stored_number"): COMPARED_AGES,
+    (BackupSpec, "verify_schedule"): VERIFIED_BACKUPS,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {
@@ -494,10 +552,18 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.ADDRESS_CONTESTED: 4,
     AlertKind.COPY_MISSING: 4,
     AlertKind.FAILOVER_WAITS: 4,
+    AlertKind.POOL_FAILED: WRITERS_STAY_UP,
+    AlertKind.RESTORE_FAILED: UNDO,
+    AlertKind.BACKUP_UNREADABLE: VERIFIED_BACKUPS,
+    AlertKind.DISK_REVERTED: COMPARED_AGES,
+    AlertKind.CLOCK_WRONG: COMPARED_AGES,
+    AlertKind.POLL_FAILED: OBSERVED_SYNC,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},
+    (Volume, "type"): {"folder": 5},
+    (FoundCopy, "reason"): {"newer": COMPARED_AGES},
     (Alert, "kind"): ALERT_KINDS_SINCE,
     (Silence, "kind"): ALERT_KINDS_SINCE,
     (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4, "no_memory_limits": 4},
@@ -507,6 +573,11 @@ ITEMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]
     (kind, "devices"): (is_cdi_name, 4) for kind in (AppSpec, JobSpec, SideContainer)
 }
 """Lists that may have items of a form that older versions refuse, each with the test for this form."""
+FORMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]] = dict.fromkeys(
+    (*((kind, "schedule") for kind in (BackupSpec, JobSpec, PipelineTriggers)), (BackupSpec, "verify_schedule")),
+    (has_added_form, 5),
+)
+"""Texts that may have a form which older versions cannot read, each with the test for this form."""
 
 
 def compute_level(command: Struct, origin: Origin | None = None) -> int:
@@ -551,6 +622,8 @@ def _compute_field_level(field: tuple[type[Struct], str], value: Any) -> int:
         level = max(level, VALUES_SINCE[field].get(value, 1))
     if field in ITEMS_SINCE and any(map(ITEMS_SINCE[field][0], value)):
         level = max(level, ITEMS_SINCE[field][1])
+    if field in FORMS_SINCE and FORMS_SINCE[field][0](value):
+        level = max(level, FORMS_SINCE[field][1])
     return level
 
 
@@ -561,7 +634,7 @@ def _describe_struct(kind: type[Struct]) -> tuple[int, list[tuple[str, Any, bool
 
     Other fields are skipped, because batches have hundreds of reports or placements.
     """
-    newer = {*FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE, *ITEMS_SINCE}
+    newer = {*FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE, *ITEMS_SINCE, *FORMS_SINCE}
     kinds = frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *(owner for owner, _ in newer)))
 
     def is_relevant(inner: type[Struct]) -> bool:

@@ -47,12 +47,18 @@ class AlertKind(enum.StrEnum):
     REBOOT_FAILED = "reboot-failed"
     NEW_IMAGE = "new-image"
     IMAGE_CHECK_FAILED = "image-check-failed"
+    POLL_FAILED = "poll-failed"
     VOLUME_FULL = "volume-full"
     ADDRESS_UNHELD = "address-unheld"
     ADDRESS_CONTESTED = "address-contested"
     COPY_LATE = "copy-late"
     COPY_MISSING = "copy-missing"
     FAILOVER_WAITS = "failover-waits"
+    POOL_FAILED = "pool-failed"
+    RESTORE_FAILED = "restore-failed"
+    BACKUP_UNREADABLE = "backup-unreadable"
+    DISK_REVERTED = "disk-reverted"
+    CLOCK_WRONG = "clock-wrong"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -124,7 +124,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             successors, and for apps that depend on this one. By default all of them. If replicas must not run twice, a
             drain may stop all of them by default.
         reschedule_after: how long replicas on a lost node are awaited before they start on other nodes. By default not
-            at all; a replica that is the only writer of a network volume waits until its node is back or removed.
+            at all, and 5 minutes for a replica that is global, or writes to an anonymous volume or a path of its node.
+            A replica that is the only writer of a network volume waits until its node is back or removed.
         update_strategy: how new versions replace old ones.
         rebalance: whether replicas may move to nodes with less load.
         autoscale: scales the app by its CPU use, beginning with `replicas`.

@@ -16,6 +16,8 @@ from consensus.model.urls import url_problems
 _ENDPOINT = re.compile(r"(?i:https?)://[^/?#@]+/?")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 _MAX_PREFIX = 512
+LEAST_KEPT = 3
+"""So many backups outlast `Retention.age`, which may be mistyped, or be judged by a wrong clock."""
 _Script = Annotated[str, Meta(max_length=16_384)]
 
 
@@ -80,7 +82,7 @@ Target = DirectoryTarget | S3Target
 class Retention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Which backups are kept: the newest `count`, unless they are older than `age`.
 
-    The newest backup is always kept. Without both limits, all backups are kept.
+    The newest three are kept whatever their age, unless `count` is lower. Without both limits, all backups are kept.
     """
 
     count: Annotated[int, Meta(ge=1, le=10_000)] | None = None
@@ -142,7 +144,8 @@ class BackupTiming(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         schedule: a cron expression with five fields, or six with seconds first, or a nickname such as @daily.
         time_zone: the IANA name of the time zone of `schedule`.
-        timeout: the longest duration of one backup.
+        timeout: the longest duration of one backup, or of one verification.
+        verify_schedule: when the newest backup is read back whole, in the form of `schedule`; by default never.
     """
 
     name: Reference
@@ -153,6 +156,7 @@ class BackupTiming(Struct, frozen=True, kw_only=True, omit_defaults=True):
     keep: Retention = Retention()
     suspended: bool = False
     timeout: Duration = "12h"
+    verify_schedule: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
 
     @property
     def timeout_s(self) -> float:
@@ -174,6 +178,8 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field path and message."""
         yield from schedule_problems(self.schedule, self.time_zone)
+        if self.verify_schedule is not None:
+            yield from (("verify_schedule", text) for _, text in schedule_problems(self.verify_schedule, "UTC"))
         yield from duration_problems(self, ("timeout",), positive=("timeout",))
         yield from ((f"keep.{name}", text) for name, text in self.keep.problems())
         yield from ((f"target.{name}", text) for name, text in self.target.problems())
@@ -182,7 +188,7 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class BackupRun(Struct, frozen=True, kw_only=True):
-    """A running backup. `node_id` is the node that has the volume."""
+    """A running backup or verification. `node_id` is the node that has the volume."""
 
     number: int
     node_id: str
@@ -190,14 +196,14 @@ class BackupRun(Struct, frozen=True, kw_only=True):
 
 
 class BackupResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The result of a backup.
+    """The result of a backup, or of the verification of the backup `stored`.
 
     Attributes:
         error: why the backup failed, or "".
         stored: the name of the backup in its target; "" if it failed.
         size_bytes: the size of the stored backup.
         deleted: how many expired backups were deleted afterwards.
-        warning: why some expired backups could not be deleted, or "". The new backup is complete.
+        warning: what is amiss although the backup is stored, such as a file that shrank; or "".
     """
 
     number: int
@@ -221,6 +227,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         last_good: the latest result without an error.
         failures: the number of consecutive failures.
         skipped: the last due time at which no backup was made, and the reason.
+        verifying, last_verification, verified_until_s: as `running`, `last` and `scheduled_until_s`, for verifications.
     """
 
     spec: BackupSpec
@@ -233,6 +240,9 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last_good: BackupResult | None = None
     failures: int = 0
     skipped: str = ""
+    verifying: BackupRun | None = None
+    last_verification: BackupResult | None = None
+    verified_until_s: float = 0.0
 
     @property
     def name(self) -> str:

@@ -32,6 +32,10 @@ class PemBundle(Struct, frozen=True, kw_only=True):
         return "PemBundle(…)"
 
 
+_SKEW_S = 60.0
+"""So much the clock of an issuer may be ahead."""
+
+
 class IssuedCertificate(Struct, frozen=True, kw_only=True):
     """A certificate with its sealed private key.
 
@@ -51,6 +55,10 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
     not_after_s: float
     issuer: str
     remark: str = ""
+
+    def is_early(self, now_s: float) -> bool:
+        """Return whether clients refuse it because it begins later, as if a clock that was ahead has signed it."""
+        return self.not_before_s > now_s + _SKEW_S
 
     @property
     def renewal_s(self) -> float:

@@ -3,7 +3,8 @@
 The read-only copies that follow a writer are mirrors: see volume_group.py.
 
 live        containers on its node mount it. A volume has one, and one more for each further node of a global app.
-kept        nothing mounts it any more, and no user has deleted it. It stays until a user restores or deletes it.
+kept        nothing mounts it any more, and no user has deleted it. It stays until a user restores or deletes it,
+            unless it is only there to undo a user's order: see `Undo`.
 discarded   its node may remove it: a user has deleted it, or its data has moved to another node.
 
 The engine's name of a copy is its identity. A name is given once, so a copy that has vanished is never mistaken for a
@@ -24,7 +25,7 @@ _LONGEST_STEM = 110
 _POOLED = "hivemind_pool-"
 """All other names begin with ``hivemind-``."""
 
-KeptReason = Literal["replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster"]
+KeptReason = Literal["replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster", "newer"]
 REASONS: dict[KeptReason, str] = {
     "replaced": "the volume got other data",
     "deleted": "the volume was deleted while the node was away",
@@ -33,6 +34,7 @@ REASONS: dict[KeptReason, str] = {
     "unknown": "the cluster has no record of it",
     "former_node": "the machine had it as another node",
     "former_cluster": "the machine had it before the cluster was restored from a backup",
+    "newer": "the disk of the volume's node went back to an earlier state, and this copy has the newer data",
 }
 
 
@@ -64,6 +66,25 @@ def copy_id(engine_name: str) -> str:
     return hashlib.sha256(engine_name.encode()).hexdigest()[:12]
 
 
+class DumpLoad(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A dump that is being loaded in the app `app`, a bare name. The record outlasts the daemon that loads it.
+
+    Attributes:
+        preset: the commands that load it; "" for a user's own.
+        undo_id: the kept copy with the data from before; "" if there was no room for one.
+    """
+
+    backup: str
+    app: str
+    preset: str = ""
+    undo_id: str = ""
+
+    @property
+    def is_atomic(self) -> bool:
+        """Whether the database has either all of its old or all of its new data, wherever the load ends."""
+        return self.preset in ("postgres", "redis")
+
+
 class LiveCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The data that containers on `node_id` get when they mount `volume`.
 
@@ -81,6 +102,7 @@ class LiveCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     engine_name: str
     line: str = ""
     status: Literal["new", "present", "missing"]
+    load: DumpLoad | None = None
 
 
 class CopySize(Struct, frozen=True):
@@ -89,6 +111,22 @@ class CopySize(Struct, frozen=True):
     size_bytes: int
     files: int
     changed_at_s: float
+
+
+class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The order of a user that has replaced the data of a kept copy.
+
+    Attributes:
+        cause: the order, as in "the rollback to snapshot monday".
+        index: the log index of the order; `volume undo` takes the highest. 0 if it must not take this copy.
+        expires: whether the copy is deleted after `volumes.undo_s`. One that nobody could look at does not expire.
+        is_sync: whether the order was a deploy of a folder. Those are frequent, so they push out only each other.
+    """
+
+    cause: str
+    index: int = 0
+    expires: bool = True
+    is_sync: bool = False
 
 
 class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -108,6 +146,11 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     kept_at_s: float
     found: bool = False
     size: CopySize | None = None
+    undo: Undo | None = None
+
+    @property
+    def expires(self) -> bool:
+        return self.undo is not None and self.undo.expires
 
 
 class DiscardedCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):

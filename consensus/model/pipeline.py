@@ -14,7 +14,7 @@ from consensus.model.commit_status import CommitStatus
 from consensus.model.container import image_problems
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.pipeline_cache import PipelineCache
-from consensus.model.pipeline_stack import DeployedCommit, PipelineOwner, PipelineStack
+from consensus.model.pipeline_stack import DeployedCommit, PipelineOwner, PipelineStack, escape_path
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
@@ -97,6 +97,9 @@ class PipelineRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     timeout: Duration = "6h"
     history: Annotated[int, Meta(ge=1, le=200)] = 50
+
+
+BACKUP_POLL_S = 300.0
 
 
 class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -183,7 +186,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         if build.docker_image:
             yield from image_problems("build_config.docker_image", build.docker_image)
         elif any(short_forms.values()):
-            what = "build_command" if build.build_command else "test_command"
+            what = next(name for name, command in short_forms.items() if command)
             yield "build_config.docker_image", f"required with {what}, which runs in it"
         yield from variable_problems("build_config.build_args", build.build_args)
         yield from inner_path_problems("build_config.dockerfile", build.dockerfile)
@@ -282,6 +285,9 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         owner: of a pipeline that deploys a stack; otherwise None.
         preview_of: set if it deploys the preview of a pull request. Its spec then follows that of the original stack.
         deployed: the commit that the pipeline of a stack has last deployed with success.
+        seen_at_s: when a poll has last read the repository, in Unix seconds, and to some minutes; 0 if none has.
+        poll_error: why the latest polls have failed; "" if they have not.
+        read_paths: what the deploys of a stack have read outside of its folder; ``.`` stands for everything.
     """
 
     name: str
@@ -299,6 +305,26 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     owner: PipelineOwner | None = None
     preview_of: PreviewLink | None = None
     deployed: DeployedCommit | None = None
+    seen_at_s: float = 0.0
+    poll_error: str = ""
+    read_paths: tuple[str, ...] = ()
+
+    @property
+    def triggers(self) -> PipelineTriggers:
+        """Those of its spec. Unless a user has named the paths, they include `read_paths`."""
+        triggers = self.spec.triggers
+        if not (self.read_paths and triggers.paths) or self.spec.trigger_config.paths:
+            return triggers
+        return replace(
+            triggers, paths=[] if "." in self.read_paths else [*triggers.paths, *map(escape_path, self.read_paths)]
+        )
+
+    @property
+    def poll_s(self) -> float | None:
+        """The seconds between polls; None if there are none. Stacks poll beside a webhook, whose calls get lost."""
+        if self.spec.poll_interval is not None:
+            return duration_s(self.spec.poll_interval)
+        return BACKUP_POLL_S if self.hook and self.spec.stack_config is not None and self.newest else None
 
     @property
     def secret_namespace(self) -> str:

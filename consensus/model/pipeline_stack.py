@@ -80,7 +80,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if folder == ".":
             return []
         outside = [path for path in map(self.locate, self.files) if not f"{path}/".startswith(f"{folder}/")]
-        return [_escape(path) for path in (folder, *outside)]
+        return [escape_path(path) for path in (folder, *outside)]
 
     @property
     def secrets(self) -> dict[str, str]:
@@ -91,7 +91,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return used if self.variables_secret is None else {"variables_secret": self.variables_secret, **used}
 
 
-def _escape(path: str) -> str:
+def escape_path(path: str) -> str:
     """Return the pattern that matches `path`, and what is in it. Patterns lose spaces at their ends."""
     return re.sub(r"[*?\[\\!#]", r"\\\g<0>", path).replace(" ", "[ ]")
 

@@ -56,6 +56,15 @@ def size_text(size_bytes: int) -> str:
     return f"{size_bytes} bytes"
 
 
+def duration_text(seconds: float) -> str:
+    """Return a duration in the largest unit of which it has at least two, rounded: ``31 minutes``."""
+    for unit, factor_s in (("days", 86400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * factor_s:
+            return f"{round(seconds / factor_s)} {unit}"
+    count = round(seconds) if seconds >= 1 else round(seconds, 3)
+    return f"{count:g} second{'' if count == 1 else 's'}"
+
+
 def duration_s(value: Duration) -> float:
     """The number of seconds that `value` means.
 

@@ -1,10 +1,13 @@
 """Cron schedules: when an expression is due in a time zone. Pure: callers pass the present time.
 
-cronsim parses the expression, and handles hours that a clock change skips or repeats as Debian's cron does.
+cronsim parses the expression, and handles hours that a clock change skips or repeats as Debian's cron does. The forms
+of Kubernetes' CronJobs that it lacks are added here: ``?``, ``@every 6h``, a leading ``CRON_TZ=``, and ``sat-sun``.
 """
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
@@ -21,34 +24,92 @@ _NICKNAMES = {
     "@hourly": "0 * * * *",
 }
 _SOME_DAY = datetime(2024, 1, 1, tzinfo=UTC)
+_ZONE = re.compile(r"\s*(?:CRON_)?TZ=(\S*)")
+_TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:sun|0)\b(?=\S*\s*\Z)", re.IGNORECASE)
+_UNITS_S = {"h": 3600.0, "ms": 1e-3, "m": 60.0, "s": 1.0, "us": 1e-6, "µs": 1e-6, "ns": 1e-9, "d": 86400.0}
+_AMOUNT = re.compile(rf"([0-9]{{1,9}}(?:\.[0-9]{{0,9}})?|\.[0-9]{{1,9}})({'|'.join(_UNITS_S)})")
+_LONGEST_PERIOD_S = 100 * 365 * 86400
 
 
-def _line(schedule: str) -> str:
-    return _NICKNAMES.get(schedule.strip().lower(), schedule)
+def _split_zone(schedule: str, time_zone: str) -> tuple[str, str]:
+    """Return the schedule without its own time zone, and the zone that counts."""
+    found = _ZONE.match(schedule)
+    return (schedule[found.end() :].strip(), found[1]) if found else (schedule.strip(), time_zone)
+
+
+def _read_period_s(line: str) -> int | None:
+    """Return the whole seconds of ``@every 1h30m``, 0 if they cannot be read, and None for another form."""
+    if not line.startswith("@every"):
+        return None
+    text = line.removeprefix("@every").strip()
+    period_s = sum(float(amount) * _UNITS_S[unit] for amount, unit in _AMOUNT.findall(text))
+    return 0 if _AMOUNT.sub("", text) or not 0 < period_s <= _LONGEST_PERIOD_S else max(1, int(period_s))
+
+
+def _convert_line(line: str) -> str:
+    return _NICKNAMES.get(line.lower()) or _TO_SUNDAY.sub(r"\1-7", line.replace("?", "*"))
 
 
 def _moment(time_s: float, time_zone: str) -> datetime:
     return datetime.fromtimestamp(time_s, UTC if time_zone == "UTC" else ZoneInfo(time_zone))
 
 
+def _is_zone(name: str) -> bool:
+    try:
+        ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        return False
+    return True
+
+
+def has_added_form(schedule: str) -> bool:
+    """Return whether a schedule has one of the forms that cronsim lacks."""
+    return bool(_ZONE.match(schedule) or "@every" in schedule or "?" in schedule or _TO_SUNDAY.search(schedule))
+
+
+def convert_kubernetes_steps(schedule: str) -> str:
+    """Return the schedule of a CronJob in Debian's terms.
+
+    If both fields of days are restricted, either one suffices. Only Kubernetes counts ``*/2`` as restricted.
+    """
+    fields = schedule.split()
+    if len(fields) < 5 or any(re.fullmatch(r"[*?](/1)?", fields[at]) for at in (-3, -1)):
+        return schedule
+    for at, span in ((-3, "1-31"), (-1, "0-6")):
+        fields[at] = re.sub(r"^[*?](?=/)", span, fields[at])
+    return schedule if fields == schedule.split() else " ".join(fields)
+
+
 def schedule_problems(schedule: str, time_zone: str) -> Iterator[tuple[str, str]]:
     """Errors in a schedule and its time zone, as pairs of field and message."""
+    line, zone = _split_zone(schedule, time_zone)
+    period_s = _read_period_s(line)
+    if period_s == 0:
+        yield "schedule", f"expected a duration with units after @every, such as @every 1h30m; got {schedule!r}"
     try:
-        if next(CronSim(_line(schedule), _SOME_DAY), None) is None:
+        if period_s is None and next(CronSim(_convert_line(line), _SOME_DAY), None) is None:
             yield "schedule", f"expected a schedule that is due at some time, got {schedule!r}"
     except CronSimError as error:
         text = "expected minute hour day-of-month month day-of-week, such as */5 * * * *, or a nickname such as @daily"
         yield "schedule", f"{text}; got {schedule!r}: {str(error).lower()}"
-    try:
-        ZoneInfo(time_zone)
-    except (KeyError, ValueError, OSError):
+    if not _is_zone(time_zone):
         yield "time_zone", f"expected the name of a time zone such as Europe/Berlin, got {time_zone!r}"
+    elif not _is_zone(zone):
+        yield "schedule", f"expected the name of a time zone after TZ=, such as Europe/Berlin, got {zone!r}"
+    elif time_zone not in ("UTC", zone):
+        yield "time_zone", f"expected none, since the schedule has the time zone {zone}; got {time_zone!r}"
 
 
 def next_due_s(schedule: str, time_zone: str, after_s: float) -> float:
-    """The first due time after `after_s`, in Unix seconds; infinity if there is none."""
-    due = next(CronSim(_line(schedule), _moment(after_s, time_zone)), None)
-    return float("inf") if due is None else due.timestamp()
+    """The first due time after `after_s`, in Unix seconds; infinity if there is none.
+
+    ``@every`` counts from 1970 on, so that neither a change of the leader nor an update shifts its times.
+    """
+    line, zone = _split_zone(schedule, time_zone)
+    if period_s := _read_period_s(line):
+        return (after_s // period_s + 1) * period_s
+    due = next(CronSim(_convert_line(line), _moment(after_s, zone)), None)
+    return math.inf if due is None else due.timestamp()
 
 
 def last_due_s(schedule: str, time_zone: str, after_s: float, until_s: float) -> float | None:
@@ -56,6 +117,9 @@ def last_due_s(schedule: str, time_zone: str, after_s: float, until_s: float) ->
     first_s = next_due_s(schedule, time_zone, after_s)
     if first_s > until_s:
         return None
+    line, zone = _split_zone(schedule, time_zone)
+    if period_s := _read_period_s(line):
+        return until_s // period_s * period_s
     # A backward search excludes its start, so it starts one second later.
-    last = next(CronSim(_line(schedule), _moment(int(until_s) + 1, time_zone), reverse=True), None)
+    last = next(CronSim(_convert_line(line), _moment(int(until_s) + 1, zone), reverse=True), None)
     return first_s if last is None else max(first_s, last.timestamp())

@@ -45,6 +45,7 @@ _LEVELS = {
     "logging": 3,
     "domains": 3,
     "volumes": 4,
+    "volumes.undo_s": 5,
     "auth": 4,
     "logging.tenant_id": 4,
     API_DOMAIN: 4,

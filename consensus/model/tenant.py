@@ -198,13 +198,17 @@ def _use_of(resources: Resources) -> Use:
 NOTHING = Use()
 
 
+_MOST_CORES = 1e300
+"""A quota has no upper limit, and must not overflow."""
+
+
 def excess(before: Use, after: Use, quotas: Quotas) -> str:
     """Which quotas the growth from `before` to `after` exceeds, in words; "" if none."""
 
     def size(value: Memory | None) -> int | None:
         return None if value is None else memory_bytes(value)
 
-    cpu = None if quotas.cpu_limit is None else round(quotas.cpu_limit * 1000)
+    cpu = None if quotas.cpu_limit is None else round(min(quotas.cpu_limit, _MOST_CORES) * 1000)
     limits: Mapping[str, tuple[str, int | None]] = {
         "cpu_millis": ("cpu", cpu),
         "memory_bytes": ("memory", size(quotas.memory_limit)),

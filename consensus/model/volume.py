@@ -5,6 +5,7 @@ hostpath    a directory on the node's host
 nfs         a directory that an NFS server exports
 network     a directory that a server exports with another network file system
 ephemeral   the container's memory; the data is lost when the container ends
+folder      read-only files that the cluster holds as an image, and that each node unpacks for its containers
 """
 
 from __future__ import annotations
@@ -17,10 +18,11 @@ from msgspec.structs import replace
 
 from consensus.model.container import HIDDEN
 from consensus.model.mount_passwords import hide_passwords
-from consensus.model.namespace import DEFAULT
+from consensus.model.namespace import DEFAULT, short
 from consensus.model.quantity import Memory, memory_bytes
 
-TYPES = ("local", "hostpath", "nfs", "network", "ephemeral")
+TYPES = ("local", "hostpath", "nfs", "network", "ephemeral", "folder")
+FOLDER_IMAGES = "hivemind-folders/"
 BEFORE_UPDATE = "hivemind.before-update"
 """The label with the app of an automatic snapshot. Users cannot give it to their own snapshots."""
 _USED_BY = {
@@ -120,9 +122,17 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_writable_by_several(self) -> bool:
-        """Whether two containers can write to the same data. Snapshots are read-only, and ephemeral volumes belong to
-        one container each."""
-        return not self.snapshot and self.type != "ephemeral"
+        """Whether two containers can write to the same data. Ephemeral volumes belong to one container each."""
+        return not self.is_read_only and self.type != "ephemeral"
+
+    @property
+    def is_read_only(self) -> bool:
+        return self.snapshot or self.type == "folder"
+
+    @property
+    def image(self) -> str:
+        """The name of the image with the files of a volume of type `folder`."""
+        return f"{FOLDER_IMAGES}{short(self.name)}:latest"
 
     @property
     def is_automatic_snapshot(self) -> bool:

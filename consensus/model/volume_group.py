@@ -24,6 +24,8 @@ LEASE_S = 10.0
 """How long the containers of an armed group pass packets after their node has asked the leader."""
 RENEW_S = 1.0
 """The period of the writer's requests for a lease."""
+CLOCK_RATIO = 1.02
+"""How much faster another node's clock may run than the writer's."""
 LONGEST_LEASE_S = 3600.0
 LEAST_NODES_TO_FENCE = 3
 """With fewer nodes only one votes, and a fence would stop the writer whenever that node is down."""
@@ -98,11 +100,13 @@ class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         kind: a directory of a btrfs file system, or a file on a loop device.
         problem: why the node cannot have a pool; "" if it can.
+        has_failed: whether the node has a pool, which does not mount or takes no writes.
     """
 
     node_id: str
     kind: Literal["", "path", "file"] = ""
     problem: str = ""
+    has_failed: bool = False
 
 
 class Mirror(Struct, frozen=True, omit_defaults=True):
@@ -143,6 +147,7 @@ class Failover(Struct, frozen=True, kw_only=True, omit_defaults=True):
         ordered: whether a person has accepted the loss, however large.
         to: the node that the person chose; "" for the newest copy.
         problem: why no copy is promoted; "" while the leader waits for the end of the lease, or works on it.
+        lacks_copy: whether no node within reach has a complete copy, so that an order would not help either.
     """
 
     id: int
@@ -150,6 +155,7 @@ class Failover(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ordered: bool = False
     to: str = ""
     problem: str = ""
+    lacks_copy: bool = False
 
 
 class Promotion(Struct, frozen=True, kw_only=True):
@@ -174,12 +180,16 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         keys: by volume, the name of its data on mirrors. A volume keeps its key when groups are formed anew, and gets
-            another if its data is exchanged. Rounds are sent only while all volumes are in the writer's pool.
+            another if data from elsewhere replaces its own. Rounds are sent only while all volumes are in the writer's
+            pool.
         fence: `wanted` by the leader, and `armed` once the writer has confirmed that its kernel enforces the lease.
             Only an armed group fails over by itself.
         unfenced: why the fence is off or cannot be armed.
         long_lease_s: the length of leases while the writer's daemon restarts; 0 otherwise.
         extended_at: the log index at which `long_lease_s` was set.
+        lag_bounds: by mirror, the seconds that its lag has not exceeded at any lease. A later leader knows from this
+            that the time without leases is no lag.
+        no_room: why the apps could start on no other node; "" if they could.
     """
 
     id: str
@@ -196,6 +206,8 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     setback: Setback | None = None
     failover: Failover | None = None
     promotion: Promotion | None = None
+    lag_bounds: dict[str, float] = {}
+    no_room: str = ""
 
     @property
     def volumes(self) -> list[str]:

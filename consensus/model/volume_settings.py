@@ -30,3 +30,6 @@ class VolumeSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         int,
         Meta(ge=0, le=100, description="how many snapshots from before updates a pooled volume keeps; 0 takes none"),
     ] = 3
+    undo_s: Annotated[
+        float, Meta(ge=0, le=365 * 86400, description="how long the data that a restore or a deploy replaced is kept")
+    ] = 7 * 86400.0

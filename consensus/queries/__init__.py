@@ -20,12 +20,15 @@ git_stacks.py       the stacks that follow a git repository; stack_drift.py: how
 image_policy.py     what the security policies say of images
 image_updates.py    which tags of an app are watched, and which new images it lacks
 isolation_needs.py  which workloads depend on the packet rules of their node
+leaving.py          what a node takes with it when it leaves
+lost_replicas.py    replicas on lost nodes, which stay until their successors serve
 machine_order.py    makes the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation
 namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
 devices.py          which devices of a node are in use
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
+undo.py             the copies that are kept to undo a restore or a deploy
 previews.py         what is due for the previews of pull requests
 progress.py         the progress of a deployment
 provider_users.py   the users who log in at an OpenID Connect provider

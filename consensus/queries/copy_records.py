@@ -87,7 +87,9 @@ def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> li
 def list_standby_nodes(state: State, volume: Volume) -> list[str]:
     """Return the nodes within reach whose copy of a volume could be promoted, as far as the state tells."""
     group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
-    mirrors = [] if group is None else [mirror for mirror in group.mirrors if not is_away(state, mirror.node_id)]
+    if group is None or (group.failover is not None and group.failover.lacks_copy):
+        return []
+    mirrors = [mirror for mirror in group.mirrors if not is_away(state, mirror.node_id)]
     # A mirror that is not current may have a complete round of an earlier epoch, which a user may promote.
     return [mirror.node_id for mirror in mirrors if mirror.current] or [mirror.node_id for mirror in mirrors]
 
@@ -134,11 +136,16 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
     )
 
 
+def describe_reason(copy: KeptCopy) -> str:
+    """Say why a copy is not in use."""
+    return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
+
+
 def describe_kept(copy: KeptCopy) -> str:
     """Announce a kept copy, and give the commands that deal with it."""
     name, rest = short(copy.volume), f"-n {copy.namespace}"
     return (
-        f"node {copy.node_id} has a copy of volume {name} that is not in use ({REASONS[copy.reason]}):"
+        f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_reason(copy)}):"
         f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
         f" use it with `hivemind volume kept restore {copy.id} {rest}`,"
         f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"

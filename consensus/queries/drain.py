@@ -12,6 +12,7 @@ from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.task import Task, TaskState
 from consensus.queries.addresses import list_departing
+from consensus.queries.lost_replicas import omit_succeeded
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.volume_moves import explain_move, find_carrying_group, list_holds
@@ -68,8 +69,9 @@ def count_available(state: State, app: App) -> int:
 def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]:
     """Return `tasks` without those that have no node, while the replica that they replace serves on a draining node.
 
-    They block the drain, and are no failure of their app.
+    They block the drain, and are no failure of their app. For a replica on a lost node, its successor stands.
     """
+    tasks = omit_succeeded(state, tasks)
     draining = {node.id for node in state.nodes.values() if node.draining and node.holds_tasks}
     served = {(task.app, task.slot, task.revision) for task in tasks if task.node_id in draining and task.serving}
     return [task for task in tasks if task.node_id is not None or (task.app, task.slot, task.revision) not in served]

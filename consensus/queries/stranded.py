@@ -4,12 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule, S3Target
 from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import is_away, list_standby_nodes, suggest_promotion, suggest_restore
+from consensus.queries.copy_records import (
+    is_away,
+    list_kept_copies,
+    list_standby_nodes,
+    suggest_promotion,
+    suggest_restore,
+)
 from consensus.queries.volume_groups import find_group, foresee_failover_problem, is_in_pool
 from consensus.store.state import State
 
@@ -71,7 +78,25 @@ def _suggest_copy(state: State, volume: Volume) -> str:
     group = find_group(state, volume.name)
     if group is None or not group.mirrors:
         return ""
-    return suggest_promotion(state, volume) or f"start node {' or '.join(group.mirror_ids)}, which has a copy"
+    away = " or ".join(each for each in group.mirror_ids if is_away(state, each))
+    ways = (away and f"start node {away}, which has a copy", suggest_kept_copy(state, volume))
+    return suggest_promotion(state, volume) or ", or ".join(filter(None, ways))
+
+
+def suggest_kept_copy(state: State, volume: Volume) -> str:
+    """Return the way to go on with the newest kept copy that is within reach; "" if there is none."""
+    kept = (copy for copy in list_kept_copies(state, volume) if copy.found and not is_away(state, copy.node_id))
+    if (copy := next(kept, None)) is None:
+        return ""
+    names = sorted({task.app for task in state.list_volume_users(volume.name) if task.app in state.apps})
+    apps = [in_command(name, state.apps[name].spec.namespace) for name in names]
+    commands = (
+        *(f"`hivemind stop {app}`" for app in apps),
+        f"`hivemind volume kept restore {copy.id} -n {volume.namespace}`",
+        *(f"`hivemind start {app}`" for app in apps),
+    )
+    data = f"the older data that node {copy.node_id} has kept since {format_utc(copy.kept_at_s)}"
+    return f"go on with {data} with {', then '.join(commands)}"
 
 
 def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> list[str]:

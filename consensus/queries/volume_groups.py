@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.cloud_machine import ZONE_LABEL
 from consensus.model.container_values import capability
 from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
-from consensus.model.node import Node
+from consensus.model.node import ConditionKind, Node
 from consensus.model.setting import section_of
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup, VolumePolicy
@@ -127,9 +128,33 @@ def is_in_pool(state: State, volume: str) -> bool:
 
 
 def has_lost_writer(state: State, group: VolumeGroup) -> bool:
-    """Return whether the writer is away, or does not find the data of a volume."""
+    """Return whether the writer is out of service, or does not find the data of a volume."""
     copies = (find_live_copy(state, name, group.writer) for name in group.keys)
-    return is_away(state, group.writer) or any(copy is None or copy.status == "missing" for copy in copies)
+    return bool(explain_outage(state, group)) or any(copy is None or copy.status == "missing" for copy in copies)
+
+
+def explain_outage(state: State, group: VolumeGroup) -> str:
+    """Return why the writer is out of service, as the rest of a sentence about its node; "" if it is not."""
+    if is_away(state, group.writer):
+        return "is down"
+    node, pool = state.nodes[group.writer], state.storage_pools.get(group.writer)
+    if pool is not None and pool.has_failed and any(is_in_pool(state, name) for name in group.keys):
+        return "has lost its storage pool"
+    # Containers may outlive their engine, so the writer keeps its lease unless a copy can take over.
+    has_successor = group.fence == "armed" and any(
+        mirror.current and not is_away(state, mirror.node_id) for mirror in group.mirrors
+    )
+    lacks_engine = node.evacuated and node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
+    if lacks_engine and has_successor and state.feature_level >= WRITERS_STAY_UP:
+        return "has lost its container engine"
+    return ""
+
+
+def list_promotable_nodes(state: State, group: VolumeGroup) -> list[str]:
+    """Return all nodes that may have a round of the group: its mirrors, and former ones that still have theirs."""
+    keys = set(group.keys.values())
+    former = (order.node_id for order in state.mirror_discards.values() if order.key in keys)
+    return sorted({*group.mirror_ids, *former} - {group.writer})
 
 
 def explain_unfenceable(spec: WorkloadSpec) -> str:
@@ -173,7 +198,7 @@ def find_mass_loss(state: State) -> Alert | None:
 
 def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> str:
     """Say why no copy replaces the group's writer at Unix time `wall_s` without an order; "" if a new one may."""
-    if not is_away(state, group.writer):
+    if not explain_outage(state, group):
         return "the node is up, and its data may turn up again"
     if group.fence != "armed":
         return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"

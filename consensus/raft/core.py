@@ -115,6 +115,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             # From the leader to a follower.
             case "append_entries":
                 if self.accept_leader(node, message):
+                    self.note_leader_log(node, message)
                     self.on_append(node, message)
             case "snapshot_chunk":
                 if self.accept_leader(node, message):

@@ -18,11 +18,13 @@
     ├── NotRunning                   this node is starting, or has stopped
     └── StorageError
         ├── StorageDamaged           names the file and the way out
+        ├── LogDiverged              the leader's history is not this node's; names the way out
         └── StorageMisused           wrong or used data directory, or one in use
 """
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -116,20 +118,40 @@ class StorageError(RaftError):
     """The node's own files cannot be used."""
 
 
+def describe_rejoin(folder: Path) -> str:
+    """Return how a node goes on without its log in `folder`. Its name, volumes and images stay."""
+    move = f"run `mv {shlex.quote(str(folder))} {shlex.quote(f'{folder}.old')}`, and " if folder.exists() else ""
+    return (
+        f"Way out: if other nodes run, {move}start this daemon once with `--join MEMBER --token TOKEN`; it keeps its"
+        " name and its volumes. If none does, see `hivemind help recovery`."
+    )
+
+
 class StorageDamaged(StorageError):
     """A file is damaged in a part that was already durable. Starting would silently lose data.
 
-    `data_dir` is the node's data directory, by default the file's own folder.
+    `data_dir` is the folder of the log, by default the file's own folder.
     """
 
     def __init__(self, path: Path, what: str, data_dir: Path | None = None) -> None:
         super().__init__(
             f"{path}: {what}. Refusing to start, because acknowledged writes could be lost. "
-            f"Way out: restore the file from a backup of this disk, or move {data_dir or path.parent} away and "
-            "join the cluster again as a new node; the other nodes have the data."
+            f"{describe_rejoin(data_dir or path.parent)}"
         )
         self.path = path
         self.what = what
+
+
+class LogDiverged(StorageError):
+    """A leader wants to replace a committed entry. That takes a recovery or an older disk on one side."""
+
+    def __init__(self, leader_id: str, index: int, folder: Path) -> None:
+        super().__init__(
+            f"the leader {leader_id} has another history than this node from entry {index} on. That happens if `admin"
+            " recover` was run while the nodes were only cut off, or if another node's disk was put back to an earlier"
+            " state. To save what was written on this side, run"
+            f" `hivemind admin backup --from {shlex.quote(str(folder))} FILE`. {describe_rejoin(folder)}"
+        )
 
 
 class StorageMisused(StorageError):

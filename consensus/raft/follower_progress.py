@@ -21,6 +21,8 @@ class FollowerProgress:
         message compared with the follower's log."""
         self.answered = 0
         """The newest exchange that was answered: the follower still accepted this leader after it was sent."""
+        self.matched_after = 0
+        """The newest exchange at the time of the last success. Later ones build on what the follower had then."""
         self.heard_s = now_s
         """When the follower answered last."""
         self.snapshot: SnapshotSending | None = None

@@ -20,6 +20,10 @@ from .storage import Storage, create_storage, open_storage
 from .voter_set import Identity, VoterChange, VoterSet, encode_change, load_identity
 from .votes import Votes, load_votes, save_votes
 
+_TERMS_AHEAD = 1000
+"""Voters that were only cut off go on with elections. With a higher term they would end the recovered node, and with
+the same one their entries would be taken for its own."""
+
 
 class Inspection(msgspec.Struct, frozen=True, kw_only=True):
     """The content of a data directory. Entries up to `last_index` are in the log, and those up to `committed_index`
@@ -97,8 +101,8 @@ def make_sole_voter(data_dir: Path) -> Inspection:
         if storage.voters.latest != (identity.node_id,):
             journal, term = storage.journal, max(storage.journal.last.term, load_votes(data_dir / "votes").votes.term)
             change = VoterChange("add", identity.node_id, (identity.node_id,))
-            journal.setCurrentTerm(term + 1, None)
-            journal.add(encode_change(change), journal.last.index + 1, term + 1)
+            journal.setCurrentTerm(term + _TERMS_AHEAD, None)
+            journal.add(encode_change(change), journal.last.index + 1, term + _TERMS_AHEAD)
             flush = journal.begin_flush()
             flush.run()
             journal.flushed(flush)

@@ -101,6 +101,13 @@ class NodeView:
             storage_full=core.storage_full,
         )
 
+    def take_reversions(self) -> dict[str, str]:
+        """Return the nodes whose log went back to an earlier state since the last call, each with the evidence."""
+        if self._core is None:
+            return {}
+        found, self._core.reversions = self._core.reversions, {}
+        return found
+
     def caught_up(self, node_id: str) -> bool:
         """Whether `node_id` answers this leader and has nearly all committed entries. False if this node does not
         lead."""

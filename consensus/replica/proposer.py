@@ -6,7 +6,6 @@ that it wrote to. All attempts have the same command id, so they can be repeated
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
@@ -14,6 +13,7 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus import clock
 from consensus.commands import AnyCommand
 from consensus.log.entry import CommandId, Entry, encode_checked
 from consensus.log.errors import OutcomeUnknown, StorageFull, Unavailable
@@ -138,7 +138,7 @@ class ClusterProposer:
             entry = Entry(
                 id=CommandId(self._session, number),
                 answered_below=next(iter(self._waiters)),
-                time_s=time.time(),
+                time_s=clock.now_s(),
                 command=command,
                 origin=origin,
                 level=level,

@@ -131,6 +131,27 @@ def list_slots_with_data(state: Tables, app: str) -> list[int]:
     return [number for _, number in sorted(ages)]
 
 
+def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]) -> str:
+    """Return the warning that new images lack a `VOLUME` in which the app has data; "" if they do not.
+
+    `image_paths` is as for `describe_loss`.
+    """
+    containers = containers_of(upgraded(spec))
+    left = [
+        mount
+        for mount in list_inherited_mounts(state, app, spec)
+        if mount.container in image_paths
+        and mount.path not in container_paths(spec, containers[mount.container], image_paths[mount.container])
+    ]
+    if not left:
+        return ""
+    volume, path = short(left[0].volume), left[0].path
+    return (
+        f"app {short(spec.name)!r} starts without its data at {path}, since the new image declares no VOLUME there. The"
+        f" data stays in volume {volume}: to go on with it, mount {volume}:{path}"
+    )
+
+
 def describe_loss(
     state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
 ) -> str:

@@ -15,7 +15,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget, S3Target
 from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrder, IssuedCertificate
 from consensus.model.config_file import ConfigFile
-from consensus.model.copy_record import CopyName, FoundCopy, copy_id
+from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy, copy_id
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, Move
 from consensus.model.hook import Hook, Hooks
@@ -126,6 +126,24 @@ def _job(rng: random.Random) -> JobSpec:
         history=KeptRuns(succeeded=1, failed=1),
         suspended=rng.random() < 0.2,
     )
+
+
+def _some_live(rng: random.Random, state: State) -> tuple[str, str, str]:
+    copies = sorted((copy.volume, copy.node_id, copy.engine_name) for copy in state.live_copies.values())
+    return rng.choice(copies or [(_VOLUMES[0], _NODES[0], _COPIES[0])])
+
+
+def _some_kept(rng: random.Random, state: State) -> str:
+    return rng.choice(sorted(state.kept_copies) or ["none"])
+
+
+def _load_dump(rng: random.Random, state: State) -> c.RenewCopy:
+    return c.RenewCopy(*_some_live(rng, state), DumpLoad(backup="b", app="a", undo_id=_some_kept(rng, state)))
+
+
+def _keep_for_undo(rng: random.Random, state: State) -> c.KeepForUndo:
+    volume, node_id, source = _some_live(rng, state)
+    return c.KeepForUndo(volume=volume, node_id=node_id, source=source, engine_name=rng.choice(_COPIES), cause="it")
 
 
 def _report_copies(rng: random.Random, state: State) -> c.ReportCopies:
@@ -374,6 +392,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.RecordPullRequest("site", _pull_request(rng)),
     lambda rng, _: c.EndPreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
+    lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
+    lambda rng, _: c.WatchStackFiles(rng.choice(_PIPELINES), (rng.choice("ab."),), rng.random() < 0.5),
     lambda rng, _: c.PushToPipeline(rng.choice(_PIPELINES), rng.choice("xyz"), Commit(hash=rng.choice("ab") * 40)),
     lambda rng, state: c.AssignPipelineRun(_some_pipeline_run(rng, state), rng.choice(_NODES)),
     lambda rng, state: c.AdvancePipelineRun(_some_pipeline_run(rng, state), rng.randint(1, 2), "build"),
@@ -480,6 +500,15 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.SealMountOptions(rng.choice(_VOLUMES), 0.0, b"sealed"),
     lambda rng, _: c.ClaimCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(["", *_COPIES])),
     lambda rng, _: c.RenewCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(_COPIES)),
+    lambda rng, _: c.ReportReversion(rng.choice(_NODES), "its log is shorter"),
+    lambda rng, _: c.RewindSchedules(rng.uniform(1000, 1200)),
+    _load_dump,
+    _keep_for_undo,
+    lambda rng, state: c.EndDumpLoad(*_some_live(rng, state), is_whole=rng.random() < 0.5),
+    lambda rng, state: c.UndoVolume(rng.choice(_VOLUMES), _some_kept(rng, state)),
+    lambda rng, state: c.ExpireKeptCopy(_some_kept(rng, state)),
+    lambda rng, _: c.BeginVerification(rng.choice(_SCHEDULES), rng.choice([None, 1020.0])),
+    lambda rng, _: c.EndVerification(rng.choice(_SCHEDULES), rng.randint(1, 2), rng.choice(["", "damaged"])),
     lambda rng, _: c.RestoreKeptCopy(copy_id(rng.choice(_COPIES)), rng.choice(_VOLUMES)),
     lambda rng, _: c.DeleteKeptCopy(copy_id(rng.choice(_COPIES))),
     _report_copies,

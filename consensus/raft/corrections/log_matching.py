@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..errors import RaftError
+from ..errors import LogDiverged
 from ..library import Library
 from ..library_types import Message, Node
 from ..record import Entry
@@ -21,6 +21,7 @@ class LogMatching(Library):
     def __init__(self, **parts: Any) -> None:
         self._answered_exchange = 0
         """The exchange of the append that is being handled."""
+        self._has_objected = False
         super().__init__(**parts)
 
     def on_append(self, node: Node, message: Message) -> None:
@@ -43,6 +44,10 @@ class LogMatching(Library):
             return
         verified = previous
         while entries and log.holds(verified + 1) and log.at(verified + 1).term == entries[0].term:
+            if log.at(verified + 1).command != entries[0].command:
+                # A sole voter whose disk was put back leads the same terms again, with other entries.
+                self._object(node, verified + 1)
+                return
             verified += 1
             del entries[0]
         if not entries:
@@ -51,12 +56,21 @@ class LogMatching(Library):
                 self._SyncObj__sendNextNodeIdx(node, success=True, nextNodeIdx=verified + 1)
             return
         if verified < self.raftCommitIndex:
-            raise RaftError(f"leader {node.id} wants to replace entry {verified + 1}, which is committed on this node")
+            self._object(node, verified + 1)
+            return
         message["prevLogIdx"], message["prevLogTerm"] = verified, log.at(verified).term
         # The library unpacks and indexes each entry, which is quicker with the lists of the message.
         message["entries"] = message["entries"][-len(entries) :]
         message["commit_index"] = min(message["commit_index"], entries[-1].index)
         self.pass_to_library(node, message)
+
+    def _object(self, node: Node, index: int) -> None:
+        """Tell the leader that it would replace the entry `index`. Raises LogDiverged when it tries again."""
+        if self._has_objected:
+            raise LogDiverged(node.id, index, self.snapshots.path.parent)
+        self._has_objected = True
+        answer = {"type": "next_node_idx", "next_node_idx": index, "reset": True, "success": False, "objects": True}
+        self.transport.send(node, answer | {"exchange": self._answered_exchange})
 
     def _retry_from(self, previous: int) -> int:
         """The index that the leader should try next: the end of this log, or the first entry of a conflicting term."""
@@ -74,4 +88,6 @@ class LogMatching(Library):
         """Send the library's answer to an append, with the number of the exchange that it answers."""
         next_index = self.journal.last.index + 1 if nextNodeIdx is None else nextNodeIdx
         answer = {"type": "next_node_idx", "next_node_idx": next_index, "reset": reset, "success": success}
+        if reset:
+            answer["last_log_index"] = self.journal.last.index
         self.transport.send(node, answer | {"exchange": self._answered_exchange})

@@ -31,6 +31,10 @@ class Replication(Library):
         """The newest commit index for which `news_due_s` was set."""
         self.news_due_s = -math.inf
         """When voters get the commit index in a message of its own, unless an append has carried it before."""
+        self._acknowledged: dict[str, int] = {}
+        """By node, the newest committed entry that it has had on its disk. Terms and connections do not end it."""
+        self.reversions: dict[str, str] = {}
+        """By node, what shows that its log went back to an earlier state. Whoever reports them empties it."""
         super().__init__(**parts)
 
     def replicate(self) -> None:
@@ -95,11 +99,37 @@ class Replication(Library):
         """Note which entries the follower has, or where to try next if its log differs."""
         match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
         wanted = message["next_node_idx"]
+        if not message["success"]:
+            self._look_for_reversion(node, progress, message)
         if message["success"]:
             match_index[node] = max(match_index[node], wanted - 1)
             next_index[node] = match_index[node] + 1
+            progress.matched_after = self._exchange
+            self._acknowledged[node.id] = min(match_index[node], self.raftCommitIndex)
+        elif wanted <= match_index[node] and message["exchange"] > progress.matched_after:
+            # No late answer explains this: the follower has lost entries, as when its disk was put back.
+            match_index[node], next_index[node] = 0, wanted
         elif message["reset"]:
             next_index[node] = max(match_index[node] + 1, min(wanted, self.journal.last.index + 1))
+
+    def note_leader_log(self, node: Node, message: Message) -> None:
+        """Remember what a leader has had on its disk, in case it comes back as a follower with less."""
+        if isinstance(durable := message.get("durable_index"), int):
+            self._acknowledged[node.id] = min(durable, message["commit_index"])
+
+    def _look_for_reversion(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+        """Older versions send neither of the fields."""
+        last, had = message.get("last_log_index"), self._acknowledged.get(node.id, 0)
+        if message.get("objects"):
+            self.reversions[self.node_id] = (
+                f"node {node.id} has changes from entry {message['next_node_idx']} on that the leader lacks. Its daemon"
+                " stops, and keeps them: `hivemind help recovery` says how to go on"
+            )
+        elif isinstance(last, int) and last < had and message["exchange"] > progress.matched_after:
+            del self._acknowledged[node.id]
+            # A node that joins again with an empty log has been told to.
+            if last > 1:
+                self.reversions[node.id] = f"its log had entry {had}, and now ends at {last}"
 
     def on_snapshot_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         """Continue the snapshot where the follower says, or go on with entries once the follower has installed it."""
@@ -113,6 +143,7 @@ class Replication(Library):
         match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
         match_index[node] = max(match_index[node], snapshot.index)
         next_index[node] = match_index[node] + 1
+        progress.matched_after = self._exchange
 
     def _SyncObj__onBecomeLeader(self) -> None:
         for progress in self.progress.values():
@@ -221,4 +252,4 @@ class Replication(Library):
         verified = message.get("prevLogIdx", 0) + len(message.get("entries", ()))
         progress.sent_commit = min(self.raftCommitIndex, verified)
         about = {"term": self.raftCurrentTerm, "commit_index": self.raftCommitIndex, "exchange": self._exchange}
-        return self.transport.send(node, message | about)
+        return self.transport.send(node, message | about | {"durable_index": self.journal.durable_index})

@@ -8,8 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.commands import CreateJob
+from consensus.log.features import compute_level
 from consensus.model.job import JobSpec
-from consensus.model.schedule import last_due_s, next_due_s, schedule_problems
+from consensus.model.schedule import convert_kubernetes_steps, last_due_s, next_due_s, schedule_problems
 
 
 def at(text: str) -> float:
@@ -75,3 +77,47 @@ def test_an_invalid_schedule_is_reported_with_its_field(line: str, zone: str, fi
 def test_settings_for_schedules_are_refused_without_a_schedule() -> None:
     spec = JobSpec(name="once", image="busybox", concurrency_policy="forbid", timeout=0, retry_delay="soon")
     assert [name for name, _ in spec.problems()] == ["retry_delay", "timeout", "concurrency_policy"]
+
+
+@pytest.mark.parametrize(
+    ("schedule", "first", "second"),
+    [
+        ("0 0 ? * *", "01-02T00:00", "01-03T00:00"),
+        ("0 0 3 * ?", "01-03T00:00", "02-03T00:00"),
+        ("@every 6h", "01-01T12:00", "01-01T18:00"),
+        ("@every 1h30m", "01-01T10:30", "01-01T12:00"),
+        ("@every 0.5h", "01-01T10:30", "01-01T11:00"),
+        ("0 9 * * sat-sun", "01-03T09:00", "01-04T09:00"),
+        ("0 9 * * 6-0,WED", "01-03T09:00", "01-04T09:00"),
+        ("CRON_TZ=Asia/Tokyo 0 9 * * *", "01-02T00:00", "01-03T00:00"),
+        ("TZ=Asia/Tokyo @daily", "01-01T15:00", "01-02T15:00"),
+    ],
+)
+def test_the_forms_of_kubernetes(schedule: str, first: str, second: str) -> None:
+    start_s, first_s, second_s = at("2026-01-01T10:00"), at(f"2026-{first}"), at(f"2026-{second}")
+    assert list(schedule_problems(schedule, "UTC")) == []
+    assert (next_due_s(schedule, "UTC", start_s), next_due_s(schedule, "UTC", first_s)) == (first_s, second_s)
+    assert last_due_s(schedule, "UTC", start_s, second_s + 1) == second_s
+    plain, added = (
+        CreateJob(JobSpec(name="a", image="a", schedule=each)) for each in ("5/15 * * JAN mon-fri", schedule)
+    )
+    assert compute_level(plain) < compute_level(added) == 5
+
+
+@pytest.mark.parametrize(
+    ("schedule", "time_zone", "field", "words"),
+    [
+        ("@every 6", "UTC", "schedule", "a duration with units"),
+        ("@every 0s", "UTC", "schedule", "a duration with units"),
+        ("CRON_TZ=Mars/Base 0 9 * * *", "UTC", "schedule", "time zone after TZ="),
+        ("CRON_TZ=Asia/Tokyo 0 9 * * *", "Europe/Berlin", "time_zone", "the schedule has the time zone Asia/Tokyo"),
+    ],
+)
+def test_a_wrong_form_is_refused_with_its_cause(schedule: str, time_zone: str, field: str, words: str) -> None:
+    assert [(name, words in text) for name, text in schedule_problems(schedule, time_zone)] == [(field, True)]
+
+
+def test_a_step_of_days_in_a_cron_job_is_an_alternative_to_its_weekdays() -> None:
+    assert convert_kubernetes_steps("0 0 */10 * *") == "0 0 */10 * *"
+    schedule = convert_kubernetes_steps("0 0 */10 * MON")
+    assert next_due_s(schedule, "UTC", at("2026-01-01T10:00")) == at("2026-01-05T00:00")

@@ -90,7 +90,7 @@ async def test_one_of_three(cluster, kind):
     if kind in REPAIRABLE:
         await cluster[name].start()
     else:
-        with pytest.raises(StorageDamaged, match=f"move {cluster.path / name} away and join the cluster again as a"):
+        with pytest.raises(StorageDamaged, match=f"run `mv {cluster.path / name} "):
             await cluster[name].start()
         del cluster.members[name]
         await leader.remove_voter(name, timeout_s=30)

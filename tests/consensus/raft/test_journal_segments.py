@@ -158,7 +158,7 @@ def test_any_damage_to_any_segment_is_refused_or_costs_nothing(no_syncs, whole, 
         with pytest.raises(StorageDamaged, match="Way out") as refused:
             read(folder)
         assert str(folder) in str(refused.value)
-        assert f"move {folder.parent} away" in str(refused.value)
+        assert f"run `mv {folder.parent} " in str(refused.value)
     assert len(entries) == 31
 
 

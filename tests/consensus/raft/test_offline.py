@@ -29,7 +29,7 @@ async def test_a_lost_quorum_is_recovered_from_one_node(cluster):
     assert before.voters == ("a", "b", "c")
     assert [e.command[1:] for e in read(cluster.path / "a")[1]][-1] == b"4"
     after = make_sole_voter(cluster.path / "a")
-    assert (after.voters, after.last_index, after.term) == (("a",), before.last_index + 1, before.term + 1)
+    assert (after.voters, after.last_index, after.term) == (("a",), before.last_index + 1, before.term + 1000)
     assert make_sole_voter(cluster.path / "a") == after, "again changes nothing"
     del cluster.members["b"], cluster.members["c"]
     await cluster["a"].start()

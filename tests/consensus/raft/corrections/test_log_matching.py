@@ -53,8 +53,18 @@ def test_a_snapshot_chunk_commits_nothing(bench):
 def test_replacing_a_committed_entry_is_an_error(bench):
     """Stock PySyncObj only logs that, and replaces the entry."""
     bench.append("b", 1, (1, 0), ENTRIES, commit=6)
+    bench.append("c", 2, (3, 1), [[b"\0y", 4, 2]])
+    assert bench.take("next_node_idx")[-1][1]["objects"]
     with pytest.raises(RaftError, match="committed"):
         bench.append("c", 2, (3, 1), [[b"\0y", 4, 2]])
+
+
+def test_another_entry_of_the_same_term_is_an_error(bench):
+    """A sole voter whose disk was put back leads the same term again."""
+    bench.append("b", 1, (1, 0), ENTRIES, commit=6)
+    bench.append("b", 1, (3, 1), [[b"\0other", 4, 1]])
+    with pytest.raises(RaftError, match="from entry 4"):
+        bench.append("b", 1, (3, 1), [[b"\0other", 4, 1]])
 
 
 def test_after_a_mismatch_the_leader_skips_a_whole_term(bench):

@@ -1,0 +1,41 @@
+"""What a node takes with it when it leaves the cluster. Pure."""
+
+from __future__ import annotations
+
+from consensus.model.namespace import in_command
+from consensus.queries.copy_records import is_away
+from consensus.queries.volume_groups import find_group
+from consensus.store.state import State
+
+_MOST_NAMED = 5
+
+
+def explain_last(state: State, node_id: str) -> str:
+    """Return why the node must stay: there are apps, and all other nodes are away or draining. "" if it may leave."""
+    if any(not node.draining and not is_away(state, node.id) for node in state.nodes.values() if node.id != node_id):
+        return ""
+    if all(task.is_ended_attempt for task in state.tasks.values()):
+        return ""
+    others = sorted(state.nodes.keys() - {node_id})
+    if not others:
+        return "this is the last node, and no other could run its apps: delete them first"
+    return (
+        f"this is the last node that could run the apps, since the others ({', '.join(others[:_MOST_NAMED])}) are"
+        " drained, leaving or lost: delete the apps first, or bring a node back with `hivemind node activate NODE`"
+    )
+
+
+def describe_left_behind(state: State, node_id: str) -> list[str]:
+    """Return a warning for the volumes whose data stays on the machine, and so is lost to the cluster."""
+    volumes = [
+        volume
+        for _, volume in sorted(state.volumes.items())
+        if volume.type == "local" and volume.node_id == node_id and not volume.snapshot
+    ]
+    left = [each for each in volumes if (group := find_group(state, each.name)) is None or not group.mirrors]
+    warnings = [
+        f"volume {each.name} has no copy, so its data stays on this machine and its apps cannot run: move it with"
+        f" `hivemind volume move {in_command(each.name, each.namespace)} NODE`"
+        for each in left[:_MOST_NAMED]
+    ]
+    return [*warnings, f"so do {len(left) - _MOST_NAMED} more volumes"] if len(left) > _MOST_NAMED else warnings

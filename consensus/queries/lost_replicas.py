@@ -1,0 +1,33 @@
+"""Replicas on lost nodes. They may still run, so they stay until a successor has taken their place. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from consensus.log.features import AWAITED_REPLICAS
+from consensus.model.node import NodeStatus
+from consensus.model.task import Task
+from consensus.store.state import State
+
+
+def is_on_lost_node(state: State, task: Task) -> bool:
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.status is NodeStatus.LOST
+
+
+def omit_succeeded(state: State, tasks: Collection[Task]) -> list[Task]:
+    """Return `tasks` without those on lost nodes whose successor is among them, so that each replica counts once."""
+    lost = {task.id for task in tasks if is_on_lost_node(state, task)}
+    if not lost:
+        return list(tasks)
+    taken = {(task.app, task.slot, task.revision) for task in tasks if task.wanted and task.id not in lost}
+    return [task for task in tasks if task.id not in lost or (task.app, task.slot, task.revision) not in taken]
+
+
+def list_succeeded(state: State, tasks: Collection[Task]) -> list[Task]:
+    """Return those of `tasks` that only stay on their lost node until their successor serves."""
+    if state.feature_level < AWAITED_REPLICAS:
+        return []
+    replicas = [task for app in {task.app for task in tasks} for task in state.list_app_tasks(app) if not task.run]
+    succeeded = {task.id for task in replicas} - {task.id for task in omit_succeeded(state, replicas)}
+    return sorted((task for task in tasks if task.id in succeeded), key=lambda task: task.id)

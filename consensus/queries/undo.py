@@ -1,0 +1,92 @@
+"""Questions about the copies that are kept to undo a user's order (`consensus.model.copy_record.Undo`). Pure."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+
+from consensus.log.features import UNDO
+from consensus.model.copy_record import DumpLoad, KeptCopy
+from consensus.model.namespace import in_command, short
+from consensus.model.node import ConditionKind
+from consensus.model.quantity import duration_text
+from consensus.model.setting import section_of
+from consensus.model.volume import Volume
+from consensus.model.volume_settings import VolumeSettings
+from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes, list_kept_copies
+from consensus.store.state import State
+
+MOST_COPIES = 5
+"""So many copies a volume keeps from before restores, and as many from before deploys of its folder."""
+
+
+def can_undo(state: State) -> bool:
+    """Return whether the cluster keeps data for an undo, which it does once all nodes are upgraded."""
+    return state.feature_level >= UNDO
+
+
+def get_undo_s(state: State) -> float:
+    """Return for how many seconds replaced data is kept."""
+    return section_of(state.settings, VolumeSettings).undo_s
+
+
+def find_undo(state: State, volume: Volume) -> KeptCopy | None:
+    """Return the copy that `volume undo` goes back to."""
+    ranked = {copy.undo.index: copy for copy in list_kept_copies(state, volume) if copy.undo and copy.undo.index}
+    return ranked[max(ranked)] if ranked else None
+
+
+def find_load(state: State, volume: Volume) -> DumpLoad | None:
+    """Return the dump that is being loaded into the volume."""
+    copy = find_live_copy(state, volume.name, volume.node_id)
+    return None if copy is None else copy.load
+
+
+def compute_end_s(state: State, copy: KeptCopy) -> float:
+    """Return when the copy expires at the latest, in Unix seconds; infinity if it does not."""
+    return copy.kept_at_s + get_undo_s(state) if copy.expires else math.inf
+
+
+def may_expire(state: State, copy: KeptCopy) -> bool:
+    """Return whether the copy may go: not while it could be all that is left of the volume, or a restore needs it."""
+    volume = state.volumes.get(copy.volume)
+    if not copy.expires or volume is None:
+        return copy.expires
+    live = find_live_copy(state, volume.name, volume.node_id)
+    return live is not None and live.status == "present" and live.load is None and not is_away(state, live.node_id)
+
+
+def list_surplus(state: State) -> list[KeptCopy]:
+    """Return the copies that go before their time.
+
+    Beyond MOST_COPIES the oldest stays, since it has the data from before a series of attempts. On a full disk each
+    volume keeps only its newest, so that they stop no app.
+    """
+    full = {node_id for _, node_id in list_full_volumes(state)}
+    full.update(node.id for node in state.nodes.values() if node.condition(ConditionKind.DISK_FULL))
+    series: dict[tuple[str, bool], list[tuple[int, str]]] = defaultdict(list)
+    for copy in state.kept_copies.values():
+        if copy.undo is not None and copy.undo.expires:
+            series[copy.volume, copy.undo.is_sync].append((copy.undo.index, copy.id))
+    surplus: list[KeptCopy] = []
+    for _, ranked in sorted(series.items()):
+        copies = [state.kept_copies[key] for _, key in sorted(ranked)]
+        beyond = copies[1 : 1 - MOST_COPIES]
+        surplus += (copy for copy in copies[:-1] if copy in beyond or copy.node_id in full)
+    return surplus
+
+
+def describe_keeping(state: State, volume: Volume) -> str:
+    """Say for how long replaced data of the volume is kept, and how it comes back."""
+    if not can_undo(state):
+        return f"until you delete it, as a copy that `hivemind volume kept ls -n {volume.namespace}` lists"
+    command = f"hivemind volume undo {in_command(volume.name, volume.namespace)}"
+    return f"for {duration_text(get_undo_s(state))}: `{command}` brings it back"
+
+
+def explain_loading(state: State, volume: Volume) -> str:
+    """Return why the volume's data must stay where it is for now; "" if no dump is being loaded into it."""
+    load = find_load(state, volume)
+    if load is None or is_away(state, str(volume.node_id)):
+        return ""
+    return f"dump {load.backup} is being restored to volume {short(volume.name)!r}"
