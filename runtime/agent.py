@@ -53,7 +53,7 @@ from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.cleaner import VolumeCleaner, records_of
 from runtime.volumes.pool.pool import StoragePool
-from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.provider import ProvideFolder, VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
 from runtime.volumes.turns import VolumeTurns
 from runtime.volumes.update_snapshots import SnapshotTaker
@@ -108,6 +108,7 @@ class Agent:
         unseal: Callable[[bytes], bytes] | None = None,
         urls: UserUrls | None = None,
         drain: Callable[[str], Awaitable[None]] | None = None,
+        provide_folder: ProvideFolder | None = None,
         pool: StoragePool | None = None,
         fences: Fences | None = None,
     ) -> None:
@@ -140,6 +141,7 @@ class Agent:
             unseal=unseal,
             urls=urls,
             pool=pool,
+            provide_folder=provide_folder,
         )
         self._anonymous = AnonymousVolumes(
             engine, self.volumes, fsm, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers

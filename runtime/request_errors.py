@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import time
 from email.utils import mktime_tz, parsedate_tz
 
@@ -11,6 +12,7 @@ import httpx2
 REQUEST_ERRORS = (httpx2.HTTPError, httpx2.InvalidURL, OSError, UnicodeError, OverflowError, h11.LocalProtocolError)
 """The last three mean a request that cannot be sent: with two dots in a row in its host name, a port of thirty digits,
 or a Content-Length without a body."""
+_MOST_CAUSES = 8
 
 
 def parse_retry_after_s(response: httpx2.Response) -> float:
@@ -30,3 +32,15 @@ def _parse_date_s(text: str) -> float | None:
         return None if parts is None else float(mktime_tz(parts))
     except (ValueError, OverflowError):
         return None
+
+
+def describe_error(error: BaseException) -> str:
+    """Return why a request has failed. Errors of connections often have their reason only in their cause."""
+    cause: BaseException | None = error
+    for _ in range(_MOST_CAUSES):
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return f"its certificate is not trusted: {cause.verify_message}"
+        if cause is None or str(cause):
+            break
+        cause = cause.__cause__ or cause.__context__
+    return str(cause or "") or type(error).__name__

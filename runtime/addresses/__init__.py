@@ -11,6 +11,7 @@ controls     the files by which the daemon steers the priorities
 gateways     pings the routers
 handover     moves an address from a node that still runs
 connections  lets open connections end at the former holder
+takeover     resets the open connections of a holder that has died
 remains      removes what a daemon has left
 kernel       reads and changes the machine's addresses
 """

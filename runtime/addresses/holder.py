@@ -25,7 +25,7 @@ from runtime.addresses import connections, kernel, probe
 from runtime.addresses.controls import Controls, Record
 from runtime.addresses.gateways import GatewayWatch
 from runtime.addresses.handover import TAKEOVER_S, Handover
-from runtime.addresses.keepalived import Keepalived, KeepalivedError, find_program
+from runtime.addresses.keepalived import Keepalived, KeepalivedError, check_program, find_program
 from runtime.addresses.kernel import OwnAddress
 from runtime.addresses.listeners import AddressChanges
 from runtime.addresses.remains import release, remove_all
@@ -41,6 +41,7 @@ from runtime.addresses.services import (
     Sources,
 )
 from runtime.addresses.sites import Site, add_former_peers, find_holding, find_site, list_peers
+from runtime.addresses.takeover import Takeovers
 from runtime.addresses.vrrp import Instance, Weight, render_config
 from runtime.backoff import Backoff
 from runtime.container_access import EngineRefusal, GatewayError
@@ -114,6 +115,12 @@ class AddressHolder:
         self._is_stopping = self._is_removed = False
         self._problem = ""
         self._backoff, self._retry_at_s = Backoff(first_s=1.0, last_s=10.0), -math.inf
+        self._takeovers = Takeovers(
+            nodes,
+            list_held=lambda: [address for address, is_held in self.list_held() if is_held],
+            list_others=self._list_standing_by,
+            is_handed_over=self._forwarding_until_s.__contains__,
+        )
         nodes.serve(ADDRESS_STATUS, self._report)
         nodes.serve(ADDRESS_PROBE, _probe)
         nodes.serve(ADDRESS_MEET, self._meet)
@@ -151,7 +158,7 @@ class AddressHolder:
             self._introduced = {address: each.source for address, each in record.instances.items()}
             self._nursery = nursery
             await self._update()
-            for work in (self._introduce, self._gateways.run, self._watch_state):
+            for work in (self._introduce, self._gateways.run, self._watch_state, self._takeovers.run):
                 nursery.start_soon(work)
             while self._has_work():
                 with trio.move_on_after(LOOK_S):
@@ -185,6 +192,10 @@ class AddressHolder:
 
     def _list_others(self, row: FloatingAddress) -> list[Node]:
         return [node for node in list_candidates(self._fsm.state, row) if node.id != self._node_id]
+
+    def _list_standing_by(self, address: str) -> list[str]:
+        row = self._fsm.state.addresses.get(address)
+        return [] if row is None else [node.id for node in self._list_others(row) if node.status is NodeStatus.READY]
 
     def _find_sites(self, own: Sequence[OwnAddress]) -> dict[str, Site]:
         return {row.address: site for row in self._list_rows() if (site := self._find_site(row, own)) is not None}
@@ -481,7 +492,7 @@ def _list_lan_rows(state: State) -> list[FloatingAddress]:
 async def _probe(request: ProbeRequest) -> ProbeResult:
     result = await probe.probe(request)
     try:
-        find_program()
-    except KeepalivedError as error:
+        await check_program()
+    except (KeepalivedError, OSError) as error:
         return replace(result, problem=str(error))
     return result

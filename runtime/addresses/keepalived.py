@@ -10,11 +10,13 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
+from runtime.addresses import vrrp
 from runtime.proxy.haproxy import write_private
 
 _PATH = "/usr/local/sbin:/usr/sbin:/sbin"
@@ -36,6 +38,30 @@ def find_program() -> str:
     if os.geteuid() != 0:
         raise KeepalivedError("only a daemon that runs as root can hold addresses")
     return path
+
+
+async def check_program() -> None:
+    """Raise KeepalivedError unless this machine has a keepalived that accepts Hivemind's configuration; or OSError."""
+    program = find_program()
+    example = vrrp.Instance(address="127.0.0.2", router_id=1, interface="example", source="127.0.0.1")
+    with tempfile.TemporaryDirectory(dir="/run") as name:
+        folder = Path(name)
+        write_private(folder / vrrp.name_weight_file(example.address), "0\n")
+        write_private(folder / "keepalived.conf", vrrp.render_config([example], folder))
+        await _check_config(program, folder / "keepalived.conf")
+
+
+async def _check_config(program: str, file: Path) -> None:
+    checked = await trio.run_process(
+        [program, "--config-test", "--no-syslog", "--use-file", str(file)],
+        stdin=subprocess.DEVNULL,
+        capture_stdout=True,
+        stderr=subprocess.STDOUT,
+        env={"PATH": _PATH},
+        check=False,
+    )
+    if checked.returncode:
+        raise KeepalivedError(f"keepalived refuses its configuration: {_quote_last(checked.stdout)}")
 
 
 class Keepalived:
@@ -70,16 +96,7 @@ class Keepalived:
             return
         program, new = find_program(), self._config.with_suffix(".new")
         write_private(new, config)
-        checked = await trio.run_process(
-            [program, "--config-test", "--no-syslog", "--use-file", str(new)],
-            stdin=subprocess.DEVNULL,
-            capture_stdout=True,
-            stderr=subprocess.STDOUT,
-            env={"PATH": _PATH},
-            check=False,
-        )
-        if checked.returncode:
-            raise KeepalivedError(f"keepalived refuses its configuration: {_quote_last(checked.stdout)}")
+        await _check_config(program, new)
         new.replace(self._config)
         if (pid := self._find(self._started_pid)) is not None:
             with suppress(ProcessLookupError):

@@ -17,6 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from runtime.addresses.services import ProbeRequest, ProbeResult
+from runtime.network.packets import compute_checksum
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -135,8 +136,7 @@ def _make_solicitation(target: bytes) -> bytes:
     nobody, group = bytes(16), _SOLICITED_NODES + target[13:]
     message = bytearray(struct.pack("!BBHI16s", _SOLICITATION, 0, 0, 0, target))
     covered = nobody + group + struct.pack("!II", len(message), _ICMPV6) + message
-    total = sum(struct.unpack(f"!{len(covered) // 2}H", covered))
-    struct.pack_into("!H", message, 2, -total % 0xFFFF)
+    struct.pack_into("!H", message, 2, compute_checksum(covered))
     return _IPV6_HEADER.pack(6 << 28, len(message), _ICMPV6, 255, nobody, group) + message
 
 

@@ -59,6 +59,13 @@ class ForwardRequest(Struct, frozen=True):
     take: bool
 
 
+class OpenConnections(Struct, frozen=True):
+    """The TCP connections at an address, each as the address and port of the client, and those of the server."""
+
+    address: str
+    connections: list[tuple[tuple[str, int], tuple[str, int]]]
+
+
 ADDRESS_STATUS = Service("address.status", NOTHING, dict[str, AddressStatus], 2.0)
 """Answers by address, for those that the node is a candidate for or still has."""
 ADDRESS_PROBE = Service("address.probe", ProbeRequest, ProbeResult, 8.0)
@@ -67,3 +74,5 @@ ADDRESS_MEET = Service("address.meet", Sources, Sources, 3.0)
 """Exchanges the sources. When it returns, the called node's adverts go to the caller, too."""
 ADDRESS_FORWARD = Service("address.forward", ForwardRequest, NOTHING, 3.0)
 """Asks a node to be the successor in a handover. An unfit node refuses."""
+ADDRESS_CONNECTIONS = Service("address.connections", OpenConnections, NOTHING, 3.0)
+"""From the holder to the other candidates, which reset these connections if they have to take over."""

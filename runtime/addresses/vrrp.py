@@ -17,6 +17,8 @@ from msgspec import Struct
 ADVERT_S = 0.4
 """A backup takes over after three intervals and a bit, 1.4 s."""
 _PRIORITY = 150
+_SHELL = Path("/bin").resolve() / "sh"
+"""From version 2.3 on, keepalived refuses a program whose path leads through a link to a folder, as /bin often is."""
 CHECK_FILE, LEASE_FILE, PROXY_FILE = "check.sh", "lease", "proxy"
 
 CHECK = f"""\
@@ -94,7 +96,7 @@ global_defs {
 def _render_check(folder: Path, name: str, interval_s: int, weight: Weight) -> str:
     return f"""\
 vrrp_script {name} {{
-  script "/bin/sh {folder / CHECK_FILE} {name}"
+  script "{_SHELL} {folder / CHECK_FILE} {name}"
   interval {interval_s}
   timeout 5
   weight {weight:d}

@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from runtime.engine.registry_challenge import Challenge, parse_challenge
 from runtime.engine.registry_login import api_host
-from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
+from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 T = TypeVar("T")
 MAX_DOCUMENT_BYTES = 16 * 1024 * 1024
@@ -323,7 +323,7 @@ class RegistryClient:
                         raise RegistryError(f"sent too much: expected {max_bytes >> 20} MiB at most")
         except REQUEST_ERRORS as error:
             where = "" if _server(request.url) == _server(self._url) else f" at {_server(request.url)}"
-            raise RegistryError(f"cannot be reached{where}: {str(error) or type(error).__name__}") from None
+            raise RegistryError(f"cannot be reached{where}: {describe_error(error)}") from None
         return _Answer(response, await _run_by_size(size, lambda: b"".join(pieces)))
 
     def _explain(self, answer: _Answer, url: httpx2.URL) -> RegistryError:

@@ -41,6 +41,11 @@ _LEAST: Mapping[Controller, int] = {"memory": 64 << 20, "pids": 64}
 _PROPERTIES: Mapping[Controller, str] = {"memory": "MemoryMax", "pids": "TasksMax"}
 _SYSTEMCTL_TIMEOUT_S = 20.0
 _RETRY_S = 60.0
+_UNITS = Path("/proc/1/root/run/systemd/system")
+"""The machine's, also for a daemon in a container that shares its processes."""
+_DROP_IN = "[Unit]\nDefaultDependencies=no\n"
+"""Otherwise a shutdown would stop the slice at once, and with it all containers by SIGTERM: before the daemon's
+handovers, and without their stop signals (systemd.slice(5), "Default Dependencies")."""
 
 
 class ReserveSettings(Struct, frozen=True):
@@ -132,7 +137,9 @@ class Reserve:
         settings: ReserveSettings,
         cgroups: Cgroups | None = None,
         systemctl: Callable[[Sequence[str]], None] = run_systemctl,
+        units: Path = _UNITS,
     ) -> None:
+        self._units = units
         self.cgroups = cgroups or Cgroups()
         self._settings = settings
         self._systemctl = systemctl
@@ -169,6 +176,11 @@ class Reserve:
         if not plan.amounts and (placement.obstacle or self.cgroups.obstacle):
             return plan
         amounts, problems = dict[Controller, int](), list(plan.problems)
+        if placement.uses_systemd:
+            try:
+                self._detach_from_shutdown()
+            except OSError as error:
+                log.warning("containers_stop_early_at_shutdown", reason=str(error))
         for controller in CONTROLLERS:
             wanted = plan.amounts.get(controller)
             if (shown := self.cgroups.read_limit(controller, group)) != wanted:
@@ -180,6 +192,18 @@ class Reserve:
             if wanted is not None and shown is not None:
                 amounts[controller] = shown
         return Limits(amounts, tuple(problems))
+
+    def _detach_from_shutdown(self) -> None:
+        """Raises OSError."""
+        drop_in = self._units / f"{SLICE}.d" / "shutdown.conf"
+        if self._units.is_dir() and not drop_in.exists():
+            drop_in.parent.mkdir(exist_ok=True)
+            drop_in.write_text(_DROP_IN)
+            try:
+                self._systemctl(["daemon-reload"])
+            except OSError:
+                drop_in.unlink()
+                raise
 
     def _set_limit(self, controller: Controller, placement: Placement, limit: int | None) -> None:
         """Raises OSError."""

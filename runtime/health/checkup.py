@@ -92,7 +92,7 @@ class Checkup:
         self._has_waited = False
         self._started_at_s = now_s
         self._startup_failed = self._awaits_startup and since.health is Health.UNHEALTHY
-        own = Health.HEALTHY if since.health is Health.UNREADY else since.health
+        own = Health.HEALTHY if since.health is Health.UNREADY and since.check != "health_check" else since.health
         # Nothing is known about the readiness of an unhealthy container.
         ready = {Health.UNREADY: Health.UNHEALTHY, Health.UNHEALTHY: Health.STARTING}.get(since.health, since.health)
         self._track("startup_check", _patient(checks.startup, float("inf")), Health.STARTING, now_s)
@@ -155,6 +155,9 @@ class Checkup:
         if health is not verdict.health or culprit != self._culprit or (culprit == name and self._is_told(name)):
             self._culprit = culprit
             reason = "" if culprit is None else self._messages.get(culprit, "")
+            if reason and health in (Health.STARTING, Health.UNREADY) and not self._is_named:
+                # A bare "exit code 1" would read as a crash of the container.
+                reason = f"its health check has not passed yet: {reason}"
             verdict = blame_check(health, culprit, reason) if culprit and reason else Verdict(health)
         return self._conclude(verdict, now_s, message)
 
@@ -184,7 +187,8 @@ class Checkup:
     def _health_by(self, name: CheckName) -> tuple[Health, CheckName | None]:
         health = self._trackers[name].health
         if health is Health.STARTING:
-            return health, name if self._is_named and self._failures.get(name, 0) >= _TOLD_FROM else None
+            is_long = self._is_named or self.plan(name).rules.awaits_first_pass
+            return health, name if is_long and self._failures.get(name, 0) >= _TOLD_FROM else None
         if health is Health.UNHEALTHY and name == "readiness_check":
             health = Health.UNREADY
         return health, None if health is Health.HEALTHY else name
@@ -225,6 +229,15 @@ READY_WITHIN_S = 600.0
 much time (`progressDeadlineSeconds`)."""
 _TOLD_FROM = 2
 """Many servers refuse the first probe, because they are not listening yet."""
+
+
+def await_first_pass(plan: ProbePlan) -> ProbePlan:
+    """Return the health check of a container with data, whose start may be a crash recovery of any length.
+
+    A restart would begin that recovery again, so the container is starting at first, and later unready.
+    """
+    start_period_s = max(READY_WITHIN_S, plan.rules.start_period_s)
+    return replace(plan, rules=replace(plan.rules, start_period_s=start_period_s, awaits_first_pass=True))
 
 
 def _patient(plan: ProbePlan | None, least_s: float) -> ProbePlan | None:

@@ -51,13 +51,17 @@ Target = CommandTarget | TcpTarget | HttpTarget | GrpcTarget
 
 class Rules(Struct, frozen=True, kw_only=True):
     """How results count. In a new run, one pass makes a container healthy; after it was unhealthy, `healthy_threshold`
-    passes do."""
+    passes do.
+
+    With `awaits_first_pass`, a container that has never passed is at worst unready, and so is not restarted.
+    """
 
     interval_s: float
     timeout_s: float
     healthy_threshold: int = 1
     unhealthy_threshold: int = 3
     start_period_s: float = 0.0
+    awaits_first_pass: bool = False
 
 
 class ProbePlan(Struct, frozen=True):

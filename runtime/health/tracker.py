@@ -41,7 +41,8 @@ class HealthTracker:
             self.consecutive_failures += 1
             self._passes = 0
             if self.consecutive_failures >= self._rules.unhealthy_threshold:
-                self.health = Health.UNHEALTHY
+                is_awaited = self._rules.awaits_first_pass and not self._passed
+                self.health = Health.UNREADY if is_awaited else Health.UNHEALTHY
             elif self.health is Health.HEALTHY:
                 self.health = Health.DEGRADED
         return self.health

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
@@ -22,6 +21,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus import clock
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from runtime import labels
@@ -77,7 +77,7 @@ class KeptLogs:
         folder: Path,
         *,
         namespace_of: Callable[[Task], str | None] = lambda task: None,
-        now_s: Callable[[], float] = time.time,
+        now_s: Callable[[], float] = clock.now_s,
     ) -> None:
         self._folder = folder
         self._namespace_of = namespace_of

@@ -21,6 +21,7 @@ pacing           takes the steps of long work without holding the event loop
 reply_source     pure: lets a UDP proxy answer from the address that was asked
 bulk             bulk transfers in threads; `gathering` receives bulk data in large pieces
 dial             connections to a replica on this node or, through a peer stream, on another one
+pings            asks the kernels of other machines whether they run; `packets` (pure) encodes for raw sockets
 namespaces       sockets in the network namespaces of containers
 closed_ports     reports published ports that cannot be opened
 port_reporter    reports host ports that other programs hold; `host_ports` reads them, `proc_net` (pure) parses

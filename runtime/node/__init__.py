@@ -3,6 +3,7 @@
 vitals       samples CPU, memory and disk use every few seconds, for gossip and a short history; `node_vitals`: a sample
 disks        detects full disks
 devices      finds GPUs and other devices in CDI files
+time_service whether a time service sets this machine's clock
 conditions   the node's current problems, such as a full disk or an unavailable engine
 former_nodes removes the containers that earlier nodes of this machine have left
 reporter     keeps the cluster's record of this node up to date

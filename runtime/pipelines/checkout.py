@@ -66,6 +66,7 @@ _SETTINGS = (
     "filter.lfs.smudge=",
     "filter.lfs.required=false",
 )
+_SHA256 = "--object-format=sha256"
 _PEELED = "^{}"
 """An annotated tag has a hash of its own. `git ls-remote` lists its commit under the name with this suffix."""
 _PERSONAL_SCHEMES = ("https", "http", "ssh", "git")
@@ -138,8 +139,16 @@ class Repository:
         """
         git = partial(self._git, folder, show, {})
         with _limit(TIMEOUT_S):
-            await git("init", "--quiet", "--template=")
-            await git("checkout", "--quiet", "--detach", await self._fetch(ref, folder, show))
+            await git("init", "--quiet", "--template=", *_choose_format(ref))
+            try:
+                name = await self._fetch(ref, folder, show)
+            except CheckoutFailed as error:
+                if "mismatched algorithms" not in str(error):
+                    raise
+                await trio.to_thread.run_sync(shutil.rmtree, folder / ".git")
+                await git("init", "--quiet", "--template=", _SHA256)
+                name = await self._fetch(ref, folder, show)
+            await git("checkout", "--quiet", "--detach", name)
             summary = await git("log", "-1", "--no-show-signature", "--format=%H%n%an%n%s")
         hash_, author, message = os.fsencode(summary).decode(errors="replace").split("\n")[:3]
         await self._add_lfs_files(folder, show, wanted=extras.lfs)
@@ -151,7 +160,9 @@ class Repository:
         try:
             await self._ask(folder, show, *_FETCH, refs=(ref,))
         except CheckoutFailed as error:
-            if not (re.fullmatch("[0-9a-f]{7,40}", ref) and re.search("unadvertised|find remote ref", str(error))):
+            if ref.startswith("refs/heads/") and "find remote ref" in str(error):
+                raise CheckoutFailed(_describe_missing(ref.removeprefix("refs/heads/"))) from error
+            if not (re.fullmatch("[0-9a-f]{7,64}", ref) and re.search("unadvertised|find remote ref", str(error))):
                 raise
             # Some servers give out only the tips of branches, and none knows short hashes.
             refs = ("refs/heads/*:refs/remotes/origin/*", "refs/tags/*:refs/tags/*")
@@ -236,14 +247,14 @@ class Repository:
         schemes = ("https", "http") if self._personal else ("https",)
         check_url(link.href, schemes)
         if link.header is None and find_server(link.href) == find_server(self._url):
-            link = lfs.Link(link.href, _encode_login(self._login))
+            link = lfs.Link(link.href, _encode_login(self._login, self._url))
         async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=os.environ.get("GIT_SSL_CAINFO")) as client:
             try:
                 await lfs.LfsServer(client, link, schemes).download(pointers, folder)
             except lfs.LoginNeeded:
                 if link.header or not self._personal:
                     raise
-                link = lfs.Link(link.href, _encode_login(await self._fill_login(link.href, folder)))
+                link = lfs.Link(link.href, _encode_login(await self._fill_login(link.href, folder), link.href))
                 await lfs.LfsServer(client, link, schemes).download(pointers, folder)
 
     async def _find_lfs_server(self, folder: Path) -> lfs.Link:
@@ -291,14 +302,15 @@ class Repository:
                 return Commit(hash=hash_)
             if tags and not tag.endswith(_PEELED) and spec.trigger_config.takes_tag(tag):
                 return Commit(hash=hashes.get(ref + _PEELED, hash_), tag=tag)
-        wanted = f"tag that matches {', '.join(tags)}" if tags else f"branch {spec.branch}"
-        raise CheckoutFailed(f"the repository has no {wanted}")
+        if tags:
+            raise CheckoutFailed(f"the repository has no tag that matches {', '.join(tags)}")
+        raise CheckoutFailed(_describe_missing(spec.branch))
 
     async def changed_paths(self, old: str, new: str, folder: Path) -> list[str] | None:
         """The files that differ between two commits; None if the repository has `old` no longer. `folder` is empty."""
         git = partial(self._git, folder, _ignore, {})
         with _limit(TIMEOUT_S):
-            await git("init", "--quiet", "--bare", "--template=")
+            await git("init", "--quiet", "--bare", "--template=", *_choose_format(new))
             fetch = partial(self._ask, folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none")
             await fetch(refs=(new,))
             try:
@@ -354,7 +366,9 @@ class Repository:
         try:
             async with (
                 self._urls.client(timeout_s=LOOK_TIMEOUT_S, follow_redirects=True) as client,
-                client.stream("GET", self._url.rstrip("/") + asked, headers=_encode_login(self._login)) as answer,
+                client.stream(
+                    "GET", self._url.rstrip("/") + asked, headers=_encode_login(self._login, self._url)
+                ) as answer,
             ):
                 found = answer.url
         except REQUEST_ERRORS as error:
@@ -371,7 +385,7 @@ class Repository:
         """Settings of git, as variables that do not show up in lists of processes."""
         # Git would also follow to servers that users may not name.
         settings = {"http.followRedirects": "false"}
-        for name, value in _encode_login(self._login).items():
+        for name, value in _encode_login(self._login, self._url).items():
             settings["http.extraHeader"] = f"{name}: {value}"
         if resolved := await self._resolve(self._url):
             settings["http.curloptResolve"] = resolved
@@ -438,12 +452,22 @@ def _find_directory(folder: Path, path: str) -> Path:
     return place
 
 
-def _encode_login(login: str) -> dict[str, str]:
-    """Return the headers for a login; none for an empty one."""
+def _choose_format(ref: str) -> list[str]:
+    """Return the options of `git init` for the repository that has `ref`, as far as a hash tells."""
+    return [_SHA256] if re.fullmatch("[0-9a-f]{64}", ref) else []
+
+
+def _describe_missing(branch: str) -> str:
+    return f"the repository has no branch {branch}: name its branch with --branch, or in the field `branch`"
+
+
+def _encode_login(login: str, url: str) -> dict[str, str]:
+    """Return the headers for a login at the server of `url`; none for an empty one."""
     if not login:
         return {}
-    # Servers accept a token as the password of any user, and GitHub some tokens only with this one.
-    given = login if ":" in login else f"x-access-token:{login}"
+    # Most servers accept a token as the password of any user. Bitbucket and GitHub want these.
+    user = "x-token-auth" if find_server(url).host == "bitbucket.org" else "x-access-token"
+    given = login if ":" in login else f"{user}:{login}"
     return {"Authorization": f"Basic {base64.b64encode(given.encode()).decode()}"}
 
 

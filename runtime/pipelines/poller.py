@@ -1,4 +1,4 @@
-"""Looks for new commits in the repositories of pipelines with a `poll_interval`, and begins runs for them.
+"""Looks for new commits in the repositories of pipelines that poll, begins runs for them, and reports failures.
 
 The nodes with Docker divide the pipelines among them, by their names. If two nodes look at once, because one of them
 does not know yet that nodes have changed, the cluster accepts only one run.
@@ -6,21 +6,25 @@ does not know yet that nodes have changed, the cluster accepts only one run.
 
 from __future__ import annotations
 
+import math
 import shutil
 import zlib
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 import structlog
 import trio
 
+from consensus import clock
 from consensus.apply.pipeline_run import runs_of
-from consensus.commands import PushToPipeline
+from consensus.commands import PushToPipeline, ReportPoll
 from consensus.log.errors import ConsensusError
+from consensus.log.features import OBSERVED_SYNC
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 from consensus.model.pipeline_trigger import PipelineTriggers
-from consensus.model.quantity import duration_s
 from consensus.outcomes import Refusal
+from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -36,6 +40,10 @@ TICK_S = 2.0
 RETRY_S = 60.0
 ATTEMPTS = 10
 """How often a look that was asked for is tried."""
+FAILURES = 3
+"""So many looks in a row must fail for an alert. After a failure, the next look comes within RETRY_S."""
+REPORT_S = 240.0
+"""Successful looks are recorded this rarely, because each record is an entry of the log."""
 POLL_ONCE = Service("pipeline.poll", str, NOTHING, timeout_s=3.0)
 """Has a node look at the repository of the named pipeline soon. Gitea waits 5 s for the webhook that calls it."""
 
@@ -49,7 +57,7 @@ def polled_by(state: State, node_id: str) -> Iterator[Pipeline]:
     """The pipelines for which `node_id` looks for new commits."""
     able = _list_pollers(state)
     for pipeline in state.pipelines.values():
-        if pipeline.spec.poll_interval is not None and _choose(able, pipeline) == node_id:
+        if pipeline.poll_s is not None and _choose(able, pipeline) == node_id:
             yield pipeline
 
 
@@ -87,6 +95,7 @@ class PipelinePoller:
         self._ignored: dict[str, tuple[PipelineTriggers, str, str]] = {}
         # The looks that were asked for: the time of the next attempt, and the number of attempts so far.
         self._asked: dict[str, tuple[float, int]] = {}
+        self._failures: Counter[str] = Counter()
 
     async def poll_once(self, name: str) -> None:
         """Have `run` look at a pipeline soon, also if it has no `poll_interval`."""
@@ -101,6 +110,7 @@ class PipelinePoller:
             own = {pipeline.name: pipeline for pipeline in polled_by(self._fsm.state, self._tools.node_id)}
             self._looked_s = {name: at_s for name, at_s in self._looked_s.items() if name in own}
             self._ignored = {name: looked for name, looked in self._ignored.items() if name in own}
+            self._failures = Counter({name: count for name, count in self._failures.items() if name in own})
             asked = [name for name, (at_s, _) in self._asked.items() if at_s <= now_s]
             async with trio.open_nursery() as nursery:
                 for name in asked:
@@ -108,7 +118,7 @@ class PipelinePoller:
                     nursery.start_soon(self._look_as_asked, name)
                 for name, pipeline in own.items():
                     with contained(f"pipeline {name}"):
-                        interval_s = duration_s(pipeline.spec.poll_interval or 0)
+                        interval_s = min(pipeline.poll_s or 0.0, RETRY_S if self._failures[name] else math.inf)
                         if now_s >= self._looked_s.get(name, -float("inf")) + interval_s:
                             self._looked_s[name] = now_s
                             nursery.start_soon(self.look, pipeline)
@@ -127,7 +137,9 @@ class PipelinePoller:
             found = await repository.newest(pipeline.spec, self._tools.folder.parent)
             state = self._fsm.state
             pipeline = state.pipelines.get(pipeline.name, pipeline)
-            command = command_for(state, pipeline, found)
+            # A webhook builds the tag that was pushed last, which need not be the highest one.
+            is_watched = pipeline.spec.poll_interval is not None or not found.tag
+            command = command_for(state, pipeline, found) if is_watched else None
             if command is not None and await self._concerns(pipeline, found, repository):
                 if self._fsm.state.pipelines.get(pipeline.name, pipeline).newest != built:
                     return False  # A run has begun meanwhile, maybe for a newer commit.
@@ -136,15 +148,31 @@ class PipelinePoller:
                     log.warning("pipeline_not_begun", pipeline=pipeline.name, reason=outcome.message)
         except (CheckoutFailed, ConsensusError, OSError) as error:
             log.warning("pipeline_not_polled", pipeline=pipeline.name, reason=str(error))
+            if not isinstance(error, ConsensusError):
+                await self._report(pipeline.name, str(error) or type(error).__name__)
         except Exception as error:
             contain(f"pipeline {pipeline.name}", error)
         else:
+            await self._report(pipeline.name, "")
             return True
         return False
 
+    async def _report(self, name: str, error: str) -> None:
+        self._failures[name] = self._failures[name] + 1 if error else 0
+        state = self._fsm.state
+        if (pipeline := state.pipelines.get(name)) is None or pipeline.poll_s is None:
+            return
+        if error:
+            # Other words for a lasting failure, such as another duration, are worth no entry.
+            is_news = self._failures[name] >= FAILURES and not pipeline.poll_error
+        else:
+            is_news = bool(pipeline.poll_error) or abs(clock.now_s() - pipeline.seen_at_s) >= REPORT_S
+        if is_news and state.feature_level >= OBSERVED_SYNC:
+            await try_command(self._proposer, ReportPoll(name, error[:500]))
+
     async def _concerns(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
         """Whether files of the pipeline's paths have changed since the last commit that it has built."""
-        triggers, built = pipeline.spec.triggers, pipeline.newest
+        triggers, built = pipeline.triggers, pipeline.newest
         if not triggers.paths or not is_commit_id(built):
             return True  # It was triggered by tags until now, or never.
         looked = triggers, built, found.hash

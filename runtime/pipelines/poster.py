@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from runtime.pipelines.git_urls import keeps_server
 from runtime.pipelines.notice import Notice
-from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
+from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 from runtime.user_urls import UserUrls
 
 TIMEOUT_S = 15.0
@@ -57,7 +57,7 @@ class Poster:
                 if notice.server_type == "gitlab" and answer.status_code == 405:
                     answer = await _post_by_project_id(client, notice) or answer
         except REQUEST_ERRORS as error:
-            raise NotTaken(str(error) or type(error).__name__, temporary=True) from error
+            raise NotTaken(describe_error(error), temporary=True) from error
         _check(notice, answer)
 
 

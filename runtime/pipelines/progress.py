@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from consensus.commands import AdvancePipelineRun
+from consensus.commands import AdvancePipelineRun, WatchStackFiles
 from consensus.model.pipeline_run import CLONE, CaseCounts, Commit, PipelineRun
 from runtime.pipelines.tools import StepFailed, Tools
 
@@ -37,6 +37,10 @@ class Progress:
     async def tested(self, counts: CaseCounts) -> None:
         """Report the results of all tests until now. Raises StepFailed if the run has ended."""
         await self._advance(tests=counts)
+
+    async def watch(self, paths: Iterable[str], *, is_whole: bool) -> None:
+        """Report the paths that a stack's deploy has read, as for WatchStackFiles. Raises StepFailed."""
+        await self._tools.report(WatchStackFiles(self._run.pipeline, tuple(sorted(paths)), is_whole))
 
     async def _advance(self, *, commit: Commit | None = None, tests: CaseCounts | None = None) -> None:
         run = self._run

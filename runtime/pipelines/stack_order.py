@@ -10,6 +10,8 @@ TRY_AGAIN = 75
 """The exit code if the cluster gave no answer, as during an election: EX_TEMPFAIL of sysexits.h."""
 REASON = "\x1e"
 """Begins the line of the output that says why the deploy has failed."""
+READ = "\x1f"
+"""Begins each line of the output that names a path which the deploy has read outside of the stack's folder."""
 
 
 class StackOrder(Struct, frozen=True, kw_only=True):

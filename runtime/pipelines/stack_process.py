@@ -10,7 +10,7 @@ import trio
 
 from runtime import oom_scores
 from runtime.pipelines.progress import Progress
-from runtime.pipelines.stack_order import REASON, StackOrder
+from runtime.pipelines.stack_order import READ, REASON, StackOrder
 
 
 async def run_order(
@@ -19,10 +19,10 @@ async def run_order(
     listener: trio.SocketListener,
     to_api: trio.abc.SendChannel[trio.SocketStream],
     progress: Progress,
-) -> tuple[int, str]:
+) -> tuple[int, str, list[str]]:
     """Run `command`, and pass the connections of `listener` on meanwhile.
 
-    Returns the exit code, and the reason of a failure. Raises OSError.
+    Returns the exit code, the reason of a failure, and the paths that it has read (see READ). Raises OSError.
     """
     process = await trio.lowlevel.open_process(
         oom_scores.unprotected(command),
@@ -38,7 +38,7 @@ async def run_order(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_accept, listener, to_api)
             nursery.start_soon(_send_order, process.stdin, order)
-            reason = await _copy_output(process.stdout, progress)
+            reason, paths = await _copy_output(process.stdout, progress)
             code = await process.wait()
             nursery.cancel_scope.cancel()
     finally:
@@ -47,7 +47,7 @@ async def run_order(
             await process.wait()
             await process.stdin.aclose()
             await process.stdout.aclose()
-    return code, reason
+    return code, reason, paths
 
 
 async def _accept(listener: trio.SocketListener, to_api: trio.abc.SendChannel[trio.SocketStream]) -> None:
@@ -68,14 +68,15 @@ async def _send_order(stdin: trio.abc.SendStream, order: StackOrder) -> None:
             return  # The process has ended at its start, and its output says why.
 
 
-async def _copy_output(output: trio.abc.ReceiveStream, progress: Progress) -> str:
-    """Add the output to the log in whole lines, so that secrets are found. Returns the reason of a failure."""
-    rest, reason = b"", ""
+async def _copy_output(output: trio.abc.ReceiveStream, progress: Progress) -> tuple[str, list[str]]:
+    """Add the output to the log in whole lines, so that secrets are found. Returns the lines of REASON and READ."""
+    rest, reason, paths = b"", "", list[str]()
     async for piece in output:
         *whole, rest = (rest + piece).split(b"\n")
         lines = [line.decode(errors="replace") for line in whole]
         reason = next((line.removeprefix(REASON) for line in reversed(lines) if line.startswith(REASON)), reason)
-        await progress.show([line for line in lines if not line.startswith(REASON)])
+        paths += (line.removeprefix(READ) for line in lines if line.startswith(READ))
+        await progress.show([line for line in lines if not line.startswith((REASON, READ))])
     if rest:
         await progress.line(rest.decode(errors="replace"))
-    return reason
+    return reason, paths

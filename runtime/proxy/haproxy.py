@@ -136,6 +136,12 @@ class Haproxy:
             return None
         return pid if name in ("haproxy", "sh") and state != "Z" else None
 
+    def find_log(self) -> Path | None:
+        """Return the access log of the running HAProxy, as the kernel names it now; None if none runs."""
+        with suppress(OSError):
+            return None if (pid := self._pid()) is None else Path(f"/proc/{pid}/fd/1").readlink()
+        return None
+
     def is_outdated(self) -> bool:
         """Whether the program was replaced since HAProxy started, as by an update of its package."""
         try:

@@ -160,7 +160,7 @@ def is_first(state: State, node_id: str) -> bool:
     return _nodes(state, NodeStatus.READY)[:1] == [node_id]
 
 
-def _is_orphaned(state: State, version: ImageVersion) -> bool:
+def is_orphaned(state: State, version: ImageVersion) -> bool:
     """Whether no node of the cluster counts as a holder, as after a recovery from a backup."""
     holders = (state.nodes.get(node_id) for node_id in version.holders)
     return all(node is None or node.status is NodeStatus.LEFT for node in holders)
@@ -170,7 +170,7 @@ def found_again(state: State, node_id: str, stored: Collection[str]) -> Iterator
     """The images without a holder that `node_id` has completely, because it was one before. `stored`: its blobs."""
     for row in state.cluster_images.values():
         for version in row.versions:
-            if _is_orphaned(state, version) and stored and set(version.blobs) <= set(stored):
+            if is_orphaned(state, version) and stored and set(version.blobs) <= set(stored):
                 yield Holders(row.id, version.digest, [node_id])
 
 
@@ -192,7 +192,7 @@ def held_blobs(state: State, node_id: str) -> frozenset[str]:
 
 def blobs_to_keep(state: State, node_id: str) -> frozenset[str]:
     """The digests that `node_id` must not delete."""
-    return _blobs(version for version in _versions(state) if node_id in version.holders or _is_orphaned(state, version))
+    return _blobs(version for version in _versions(state) if node_id in version.holders or is_orphaned(state, version))
 
 
 def _versions(state: State) -> Iterator[ImageVersion]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -11,6 +10,7 @@ from pathlib import Path
 import trio
 from msgspec import Struct
 
+from consensus import clock
 from consensus.commands import PushImage
 from consensus.model.cluster_image import CONTEXT_LABEL, ImageVersion, image_id
 from consensus.model.image import pinned
@@ -85,7 +85,7 @@ class Content:
         fsm: StateMachine,
         proposer: UserProposer,
         nodes: Nodes,
-        now_s: Callable[[], float] = time.time,
+        now_s: Callable[[], float] = clock.now_s,
     ) -> None:
         self.blobs = Blobs(folder, lambda: section_of(fsm.state.settings, ImageSettings).min_free)
         self._node_id = nodes.node_id

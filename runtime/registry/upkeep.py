@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Iterable
 
 import structlog
 import trio
 from msgspec.structs import replace
 
+from consensus import clock
 from consensus.apply.cluster_image import used_digests
 from consensus.commands import ForgetImages, Holders, ReportImageHolders
 from consensus.log.errors import ConsensusError
@@ -40,7 +40,7 @@ class RegistryUpkeep:
         content: Content,
         caught_up: Callable[[], Awaitable[None]],
         *,
-        now_s: Callable[[], float] = time.time,
+        now_s: Callable[[], float] = clock.now_s,
     ) -> None:
         self._node_id = node_id
         self._fsm = fsm

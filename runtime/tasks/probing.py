@@ -10,7 +10,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.checkup import Verdict
+from runtime.health.checkup import Verdict, await_first_pass
 from runtime.health.plan import Action, Checks, ProbePlan, action, check_plan, image_check_plan, service_check_plan
 from runtime.tasks.container_spec import image_check
 from runtime.tasks.effects import Effect, StartProbes, StopProbes, StopServiceProbes
@@ -24,6 +24,8 @@ def checks_of(spec: AppSpec, container: ContainerState) -> Checks | None:
     port = spec.first_tcp_port
     health = _health_plan(spec, container, port)
     startup, readiness, post_start = spec.startup_check, spec.readiness_check, spec.post_start
+    if health is not None and startup is None and (spec.written_volumes or container.writes):
+        health = await_first_pass(health)
     if startup is None and readiness is None and post_start is None:
         return None if health is None else Checks(health=health)
     return Checks(

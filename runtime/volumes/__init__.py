@@ -14,13 +14,18 @@ uses         keeps a volume's data from being replaced while a container uses it
 turns        makes a container wait for others that write to the same volume
 data         usage, backup, restore and copy of this node's volumes; `results` has their values and errors
 update_snapshots  takes the snapshots that are due before an updated app starts, or its pre hook
+undo_copies  copies a volume in use before a dump or a deploy changes it
 pool_moves   moves volumes that have data into the storage pool
 folder_plan  pure: which edits of a client's folder go to its volume; `folder_sync` copies them
+sync_base    stores the record of a folder's last sync
 thread_streams  streams between the event loop and worker threads
 directories  replaces a volume's directory atomically
 tree_copy    copies a directory that containers change, and brings the copy up to date
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
+tar_writer   writes the tar of an archive
 attributes   extended attributes of files
+disk_errors  raises the errors of disks and archives as those of a volume
+folders/     read-only files that any node can mount
 fence/       stops the traffic of a writer that has lost its lease
 backups/     scheduled backups
 pool/        the storage pool: volumes with snapshots and size limits

@@ -1,29 +1,30 @@
 """Packs a directory into a compressed tar, and unpacks it. The functions block, so call them in a worker thread.
 
-The tar is in POSIX.1-2001 (pax) format, with names relative to the directory and numeric owners. Extended attributes
-are in the headers that GNU tar, libarchive and Docker use, too. It is compressed by gzip (RFC 1952) or zstd (RFC 8878).
+`tar_writer` has the format of the tar. It is compressed by gzip (RFC 1952) or zstd (RFC 8878).
 Both have checksums, so that damaged and truncated archives are rejected.
 """
 
 from __future__ import annotations
 
 import copy
-import errno
 import gzip
 import os
+import re
 import stat
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from decimal import Decimal
 from pathlib import Path
 from typing import IO, BinaryIO, Self, cast
 
 import zstandard
 
 from runtime.tar_headers import BoundedMember
-from runtime.volumes.attributes import attributes, set_attributes
+from runtime.volumes.attributes import set_attributes
 from runtime.volumes.results import Compression, VolumeContents
+from runtime.volumes.tar_writer import ATTRIBUTE, LEAST_HOLES_BYTES, WARNING, TarWriter
 
 PIECE_BYTES = 256 * 1024
 _GZIP_LEVEL = 1
@@ -37,16 +38,15 @@ DUMP_MARKS: Mapping[Compression, bytes] = {
 _PACKED_BYTES = 1024
 """How much of a zstd frame is decompressed at a time. 4 bytes can stand for 128 KiB of zeros."""
 _HOLE = bytes(64 * 1024)
-_ATTRIBUTE = "SCHILY.xattr."
-"""Begins the keywords of extended attributes in pax headers."""
+_TIME = re.compile(r"-?[0-9]{1,10}\.[0-9]{1,9}")
 
 
 class ArchiveError(Exception):
-    """The archive cannot be read, or the directory changed while it was packed; the message says which."""
+    """The archive cannot be read, or the directory was deleted while it was packed; the message says which."""
 
 
 def contents(root: Path) -> VolumeContents:
-    """Count the contents of `root`. Hard links count once in `size_bytes`, and deleted files are skipped."""
+    """Count the contents of `root`. Hard links count once in `size_bytes`, and holes and deleted files not at all."""
     size_bytes = files = 0
     seen: set[tuple[int, int]] = set()
     folders = [str(root)]
@@ -64,39 +64,33 @@ def contents(root: Path) -> VolumeContents:
                 files += 1
                 inode = status.st_dev, status.st_ino
                 if stat.S_ISREG(status.st_mode) and inode not in seen:
-                    size_bytes += status.st_size
+                    allocated = status.st_blocks * 512
+                    size_bytes += status.st_size if status.st_size - allocated < LEAST_HOLES_BYTES else allocated
                     seen.add(inode)
     return VolumeContents(size_bytes, files)
 
 
-def write_archive(root: Path, write: Callable[[bytes], None], compression: Compression) -> None:
+def write_archive(root: Path, write: Callable[[bytes], None], compression: Compression) -> str:
     """Pack the contents of `root`, and pass the archive to `write` in pieces. Files deleted meanwhile are left out.
 
+    Returns a warning about files that shrank meanwhile, which `check_archive` also finds; "" if none did.
+
     Raises:
-        ArchiveError: a file shrank while it was read, or `root` was deleted or replaced.
-        OSError: the disk failed.
+        ArchiveError: `root` was deleted or replaced.
+        OSError: the disk failed. It names the file.
         Exception: any error of `write`.
     """
     sink = cast(BinaryIO, _Sink(write))
     inode = _inode(root)
-    try:
-        with (
-            open_compressor(sink, compression) as packed,
-            tarfile.open(fileobj=packed, mode="w|", bufsize=PIECE_BYTES) as tar,
-        ):
-            waiting = ["."]
-            while waiting:
-                name = waiting.pop()
-                below = _add(tar, f"{root}{name[1:]}", name)
-                waiting.extend(f"{name}/{each}" for each in reversed(below))
-    except OSError as error:
-        if error.errno is None:
-            raise ArchiveError(f"a file changed while it was read ({error})") from error
-        raise
+    with open_compressor(sink, compression) as packed:
+        plain = _Sink(packed.write)
+        warning = TarWriter(str(root), plain.write).write_all()
+        plain.flush()
     if inode is None or _inode(root) != inode:
         # Its files were skipped like others that were deleted meanwhile, so the archive may even be empty.
         raise ArchiveError("the directory was deleted while it was read")
     sink.flush()
+    return warning
 
 
 def _inode(root: Path) -> tuple[int, int] | None:
@@ -122,7 +116,7 @@ def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
         with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
             # As the filter "fully_trusted", which Debian 12's Python does not have.
             tar.extraction_filter = lambda member, _: member
-            of_folders: dict[str, dict[str, bytes]] = {}
+            of_folders: dict[str, tarfile.TarInfo] = {}
             tar.extractall(root, members=_checked(tar, str(root), of_folders), numeric_owner=True)
             # tarfile does not read to the very end, where the checksum is.
             rest = cast(IO[bytes], tar.fileobj)
@@ -130,17 +124,27 @@ def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
                 if padding.strip(b"\0"):
                     raise tarfile.ReadError("there is data after the end of the tar")
         # Only now: files inherit a default access control list from their directory.
-        for path, given in of_folders.items():
-            set_attributes(path, given)
+        for path, member in of_folders.items():
+            _finish(path, member)
     return contents(root)
 
 
-def check_archive(read: IO[bytes]) -> None:
-    """Read an archive to its end, and compare its checksum. Raises ArchiveError, and the errors of `read`."""
+def check_archive(read: IO[bytes]) -> str:
+    """Read an archive to its end, and compare its checksum. Returns the warning of `write_archive`, or "".
+
+    Raises ArchiveError, and the errors of `read`.
+    """
+    comment = ""
     with translate_archive_errors():
         plain = open_decompressor(Peekable(read))
+        with tarfile.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
+            while (member := tar.next()) is not None:
+                comment = member.pax_headers.get("comment", "")
+                # A volume may have millions of files.
+                tar.members.clear()  # type: ignore[attr-defined]
         while plain.read(PIECE_BYTES):
             pass
+    return comment.removeprefix(WARNING) if comment.startswith(WARNING) else ""
 
 
 @contextmanager
@@ -152,67 +156,24 @@ def translate_archive_errors() -> Iterator[None]:
         raise ArchiveError(f"not a whole archive: {error}") from error
 
 
-def _add(tar: tarfile.TarFile, path: str, name: str) -> list[str]:
-    """Add a file or a directory, and return the names in the directory. Files deleted meanwhile are skipped."""
-    try:
-        kind = os.lstat(path).st_mode
-        if stat.S_ISREG(kind):
-            # Open the file first: `gettarinfo` remembers it as the target for later hard links, so it must be added.
-            with open(path, "rb", opener=not_followed) as file:
-                given = attributes(path)
-                tar.addfile(_described(tar.gettarinfo(arcname=name, fileobj=file), given), file)
-                status = os.fstat(file.fileno())
-            if status.st_nlink <= 1:
-                # It may be deleted meanwhile, and a new file with several names may get its inode.
-                tar.inodes.pop((status.st_ino, status.st_dev), None)  # type: ignore[attr-defined]
-            return []
-        given = attributes(path)
-        below = sorted(os.listdir(path)) if stat.S_ISDIR(kind) else []
-        member = tar.gettarinfo(path, name)
-    except FileNotFoundError:
-        return []
-    # `gettarinfo` returns None for sockets, which are useless without their process.
-    if member is not None:
-        tar.addfile(_described(member, given))
-    return below
-
-
-def not_followed(path: str, flags: int) -> int:
-    """Open a file, but follow no symbolic link: a container could have put one there, to a file outside its volume."""
-    try:
-        return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
-    except OSError as error:
-        if error.errno == errno.ELOOP:
-            raise FileNotFoundError(errno.ENOENT, "replaced by a symbolic link", path) from error
-        raise
-
-
-def _described(member: tarfile.TarInfo, given: Mapping[str, bytes]) -> tarfile.TarInfo:
-    """Add extended attributes, and remove the owner's names, which may mean other users on another machine. The numeric
-    ids stay."""
-    member.uname = member.gname = ""
-    # tarfile encodes text with escaped bytes as binary.
-    member.pax_headers = {
-        f"{_ATTRIBUTE}{name}": value.decode("utf-8", "surrogateescape")
-        for name, value in given.items()
-        if "=" not in name
+def _finish(path: str, member: tarfile.TarInfo) -> None:
+    """Give an extracted file what tarfile leaves out: attributes, nanoseconds, and the time of a symbolic link."""
+    given = {
+        name.removeprefix(ATTRIBUTE).replace("%3D", "=").replace("%25", "%"): text.encode("utf-8", "surrogateescape")
+        for name, text in member.pax_headers.items()
+        if name.startswith(ATTRIBUTE)
     }
-    return member
+    set_attributes(path, given)
+    exact = _TIME.fullmatch(member.pax_headers.get("mtime", ""))
+    if exact or member.issym():
+        time_ns = int(Decimal(exact[0] if exact else member.mtime).scaleb(9))
+        os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 
 
-def _attributes_in(member: tarfile.TarInfo) -> dict[str, bytes]:
-    headers = member.pax_headers.items()
-    return {
-        name.removeprefix(_ATTRIBUTE): text.encode("utf-8", "surrogateescape")
-        for name, text in headers
-        if name.startswith(_ATTRIBUTE)
-    }
-
-
-def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, dict[str, bytes]]) -> Iterator[tarfile.TarInfo]:
+def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, tarfile.TarInfo]) -> Iterator[tarfile.TarInfo]:
     """Check that no member is written outside `root`, directly or through a link. Modes are not changed.
 
-    After the caller has extracted a file, this sets its extended attributes. Those of directories go to `of_folders`.
+    After the caller has extracted a file, this finishes it. Directories go to `of_folders` for that.
 
     Symbolic links may point anywhere, as in the original directory, because nothing is written through them.
     """
@@ -229,21 +190,23 @@ def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, dict[str, by
 
     for member in tar:
         name = member.name.lstrip("/")
-        if not is_inside(name) or (member.islnk() and not is_inside(member.linkname)):
+        path, first = os.path.join(top, name), os.path.join(top, member.linkname)
+        # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
+        is_second_name = member.islnk() and is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
+        if not is_inside(name) or (member.islnk() and not is_second_name and not is_inside(member.linkname)):
             raise ArchiveError(f"{member.name!r} leads out of the volume")
+        if is_second_name:
+            os.link(first, path, follow_symlinks=False)
+            continue
         relative = copy.copy(member)
         relative.name = name
         yield relative
-        path = os.path.join(top, name)
         if not member.isdir():
-            set_attributes(path, _attributes_in(member))
+            _finish(path, member)
         elif not os.path.islink(path):
             # Nothing replaces a directory by a link from now on.
             folders.add(name)
-            of_folders[path] = _attributes_in(member)
-        if member.issym():
-            # tarfile does not restore the times of symbolic links.
-            os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
+            of_folders[path] = member
 
 
 def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
@@ -308,7 +271,7 @@ class _Unpacker(tarfile.TarFile):
 class _Sink:
     """Gathers small writes into pieces of PIECE_BYTES or more."""
 
-    def __init__(self, write: Callable[[bytes], None]) -> None:
+    def __init__(self, write: Callable[[bytes], object]) -> None:
         self._write = write
         self._buffer = bytearray()
 

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 
 _OF_MACHINE = ("security.selinux", "security.ima", "security.evm")
 """Labels and signatures of the machine's own policy. They mean nothing elsewhere."""
+OWN = "trusted.hivemind."
+"""Begins the names of Hivemind's own attributes, which are no part of a volume's files."""
 _UNSUPPORTED = (errno.ENOTSUP, errno.EPERM, errno.EACCES)
 
 
@@ -30,11 +32,12 @@ def _names(path: str) -> list[str]:
     if not hasattr(os, "listxattr"):
         return []  # The CLI packs folders on macOS, too.
     try:
-        return [name for name in os.listxattr(path, follow_symlinks=False) if name not in _OF_MACHINE]
+        names = os.listxattr(path, follow_symlinks=False)
     except OSError as error:
         if error.errno not in _UNSUPPORTED:
             raise
         return []
+    return [name for name in names if name not in _OF_MACHINE and not name.startswith(OWN)]
 
 
 def set_attributes(path: str, given: Mapping[str, bytes]) -> None:

@@ -30,6 +30,7 @@ from runtime.volumes.inventory import Findings, compare, is_former, report_of
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.sizes import measure
+from runtime.volumes.sync_base import migrate_base
 from runtime.volumes.uses import ALIVE
 
 log = structlog.get_logger()
@@ -204,6 +205,7 @@ class VolumeCleaner:
             self.in_use[name] += 1
             try:
                 await trio.to_thread.run_sync(remove_left_over, directory)
+                await trio.to_thread.run_sync(migrate_base, directory)
             except OSError as error:
                 log.warning("volume_not_tidied", volume=name, reason=str(error))
             finally:

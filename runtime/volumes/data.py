@@ -18,32 +18,35 @@ from typing import IO, cast
 import structlog
 import trio
 
+from consensus.commands import ReportReversion
 from consensus.model.copy_record import is_pooled
 from consensus.queries.copy_records import describe_missing, find_live_copy, records_copies
+from consensus.queries.undo import describe_keeping
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
-from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
+from runtime.volumes.archive import contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.directories import copy_contents, replace_by_snapshot, replace_contents
+from runtime.volumes.directories import copy_contents, replace_contents
+from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.folder_plan import SyncReport
-from runtime.volumes.folder_sync import forget_base, sync_folder
+from runtime.volumes.folder_sync import sync_folder
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.results import (
-    ArchiveRefused,
     ArrivedData,
     Compression,
     VolumeBusy,
     VolumeContents,
     VolumeError,
     VolumeNotHere,
-    VolumeStorageFull,
     VolumeUnreachable,
     VolumeUnsupported,
 )
+from runtime.volumes.sync_base import read_base, write_base
 from runtime.volumes.thread_streams import ThreadReader
+from runtime.volumes.undo_copies import UndoCopies
 
 log = structlog.get_logger()
 
@@ -52,7 +55,6 @@ _PATIENCE_S = 30.0
 """How long a move waits for a restore or a sync while its apps are stopped."""
 _POLL_S = 0.1
 _QUEUED_PIECES = 4
-_DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 class VolumeData:
@@ -64,10 +66,11 @@ class VolumeData:
         self._cleaner = cleaner
         self._node_id = provider.node_id
         self._changing: set[str] = set()
+        self._undo_copies = UndoCopies(engine, provider)
 
     async def usage(self, name: str) -> VolumeContents:
         directory = self._directory(name, await self._find(name))
-        with _disk_errors(name):
+        with disk_errors(name):
             return await trio.to_thread.run_sync(contents, directory)
 
     async def locate(self, name: str) -> VolumeState:
@@ -84,7 +87,7 @@ class VolumeData:
     @asynccontextmanager
     async def backup(
         self, name: str, compression: Compression, *, moving: bool = False, kept: str = ""
-    ) -> AsyncIterator[AsyncIterator[bytes]]:
+    ) -> AsyncIterator[ArchivePieces]:
         """An archive of the volume, in pieces. The iterator raises VolumeError if the archive cannot be completed.
 
         Args:
@@ -103,13 +106,15 @@ class VolumeData:
             async def finish() -> None:
                 # Files that vanish are left out of an archive, so it would look complete.
                 await self._find(name, found.name)
+                if moving and pieces.warning:
+                    raise VolumeBusy(f"a program on node {self._node_id} still writes to volume {name!r}")
                 if moving:
                     uses.note_sent(name, found.name)
 
             directory = self._directory(name, found)
             if not moving and await _fits_snapshot(name, found):
                 directory = await stack.enter_async_context(self._freezing(name, directory))
-            pieces = _Pieces(name, directory, compression, finish)
+            pieces = ArchivePieces(name, directory, compression, finish)
             failure: Exception | None = None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(pieces.make)
@@ -127,7 +132,7 @@ class VolumeData:
         """Yield a snapshot of a pooled volume, and delete it afterwards. After a crash, the next daemon does."""
         assert self._provider.pool is not None
         snapshot = self._provider.pool.root / "tmp" / f"backup-{secrets.token_hex(8)}"
-        with _disk_errors(name):
+        with disk_errors(name):
             is_taken = await trio.to_thread.run_sync(_take_snapshot, subvolume, snapshot)
         try:
             yield snapshot if is_taken else subvolume
@@ -154,64 +159,102 @@ class VolumeData:
         with uses.replacing(name):
             yield
 
-    async def restore(self, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
+    async def restore(self, name: str, pieces: AsyncIterator[bytes], base: bytes | None = None) -> ArrivedData:
         """Give the volume the contents of an archive, or change nothing if that fails.
 
-        If the volume's data is on this node, it is replaced. Otherwise the contents go to a new copy.
+        The contents go to a new copy, so the present data stays whole. `base` is the record of their last sync.
         """
-        async with self._replacing(name), self._target(name, like=name, may_replace=True) as (directory, new):
-            with _disk_errors(name):
+        async with self._replacing(name), self._target(name, like=name) as (directory, new):
+            with disk_errors(name):
                 fill = partial(read_archive, read=cast(IO[bytes], ThreadReader(pieces)))
                 done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
+                await trio.to_thread.run_sync(write_base, directory, base)
         return ArrivedData(done.size_bytes, done.files, new)
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
         if name not in self._changing and self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being moved: try again")
-        with self._provider.uses.syncing(name), self._reading(name), _disk_errors(name):
+        with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
             directory, volume = self._directory(name, await self._find(name)), self._provider.find(name)
             if not dry_run:
                 self._provider.uses.note_write(name)
             read = cast(IO[bytes], ThreadReader(pieces))
             created_at_s = 0.0 if volume is None else volume.created_at_s
+
+            def keep(has_own_files: bool) -> str:
+                return trio.from_thread.run(self._keep_before_sync, name, has_own_files)
+
             return await trio.to_thread.run_sync(
-                partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s)
+                partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, keep=keep)
             )
 
-    async def copy(self, source: str, name: str) -> ArrivedData:
-        """Give `name` a copy of the contents of `source`, which is also on this node.
+    async def _keep_before_sync(self, name: str, has_own_files: bool) -> str:
+        found = await self._find(name)
+        with self._engine_errors():
+            lack = await self._undo_copies.explain_lack(found, is_load=False, is_routine=not has_own_files)
+        if lack or (volume := self._provider.find(name)) is None:
+            return f"the replaced files are not kept: {lack}"
+        await self.keep(name, "a deploy of its folder", is_sync=True)
+        return f"the data from before is kept {describe_keeping(self._provider.state(), volume)}"
 
-        Only a snapshot of `name` replaces its data. Other contents go to a new copy.
-        """
+    async def report_reversion(self, name: str, evidence: str) -> None:
+        """Tell the cluster that this node's disk went back to an earlier state, as volume `name` shows."""
+        await self._provider.record(name, ReportReversion(self._node_id, evidence))
+
+    async def read_sync_base(self, name: str) -> bytes | None:
+        """Return the record of the last sync of the volume's folder; None if it has had none."""
+        directory = self._directory(name, await self._find(name))
+        with disk_errors(name):
+            return await trio.to_thread.run_sync(read_base, directory)
+
+    async def explain_lack(self, name: str) -> str:
+        """Return why the volume's data cannot be kept before a dump is loaded; "" if it can."""
+        found = await self._find(name)
+        try:
+            self._directory(name, found)
+        except VolumeUnsupported as error:
+            return str(error)
+        with disk_errors(name), self._engine_errors():
+            return await self._undo_copies.explain_lack(found, is_load=True)
+
+    async def keep(self, name: str, cause: str, *, is_sync: bool = False) -> str:
+        """Copy the volume, which containers may use, so that `cause` can be undone. Returns the kept copy's id."""
+        found = await self._find(name)
+        new = self._provider.new_name(name, pooled=is_pooled(found.name))
+        with self._reading(name):
+            async with self._filling(name, new):
+                with disk_errors(name), self._engine_errors():
+                    if not await self._undo_copies.fill(name, found, new):
+                        cause += " (its files changed while they were copied)"
+            return await self._undo_copies.record(name, found, new, cause, is_sync=is_sync)
+
+    async def copy(self, source: str, name: str) -> ArrivedData:
+        """Give `name` a new copy with the contents of `source`, which is also on this node."""
         found, snapshot = await self._find(source), self._provider.find(source)
         origin = self._directory(source, found)
-        is_rollback = snapshot is not None and snapshot.is_snapshot_of(name)
+        like = name if snapshot is not None and snapshot.is_snapshot_of(name) else source
 
         def fill(directory: Path) -> None:
             copy_contents(origin, directory)
             trio.from_thread.run(self._find, source, found.name)
 
-        is_instant = await _fits_snapshot(source, found)
-        if is_instant and not is_rollback:
-            return await self._clone(source, origin, name)
-        target = self._target(name, like=name if is_rollback else source, may_replace=is_rollback)
-        async with self._replacing(name, source), target as (directory, new):
-            with _disk_errors(name):
-                if is_instant and btrfs.is_subvolume(directory):
-                    await trio.to_thread.run_sync(replace_by_snapshot, directory, origin)
-                else:
-                    await trio.to_thread.run_sync(replace_contents, directory, fill)
+        if await _fits_snapshot(source, found):
+            return await self._clone(source, origin, name, like)
+        async with self._replacing(name, source), self._target(name, like=like) as (directory, new):
+            with disk_errors(name):
+                await trio.to_thread.run_sync(replace_contents, directory, fill)
+                await trio.to_thread.run_sync(write_base, directory, await self.read_sync_base(source))
                 done = await trio.to_thread.run_sync(contents, directory)
         return ArrivedData(done.size_bytes, done.files, new)
 
-    async def _clone(self, source: str, subvolume: Path, name: str) -> ArrivedData:
+    async def _clone(self, source: str, subvolume: Path, name: str, like: str) -> ArrivedData:
         """Give `name` a new copy that is a snapshot of the subvolume of `source`."""
         new = self._provider.new_name(name, pooled=True)
         async with self._replacing(name, source), self._filling(name, new):
             with self._engine_errors():
-                created = await self._provider.create_from(name, new, subvolume, like=source)
-            with _disk_errors(name):
+                created = await self._provider.create_from(name, new, subvolume, like=like)
+            with disk_errors(name):
                 done = await trio.to_thread.run_sync(contents, Path(created.path))
         return ArrivedData(done.size_bytes, done.files, new)
 
@@ -231,26 +274,20 @@ class VolumeData:
         raise VolumeNotHere(describe_missing(state, volume, self._node_id))
 
     @asynccontextmanager
-    async def _target(self, name: str, *, like: str, may_replace: bool) -> AsyncIterator[tuple[Path, str]]:
-        """The directory to fill, and the engine's name of its copy if that is a new one without a record."""
-        volume = self._provider.find(name)
-        is_home = volume is not None and volume.node_id == self._node_id
-        with self._engine_errors():
-            existing = await self._provider.existing(name)
-            if not records_copies(self._provider.state()):
-                await self._refuse_stale(name, None if is_home else existing)
-                found, new = await self._provider.engine_volume(name), ""
-            elif is_home and may_replace and existing is not None:
-                found, new = await self._provider.engine_volume(name), ""
-                await self._provider.renew(name, found)
-                self._provider.uses.note_write(name)
-            else:
-                found, new = None, self._provider.new_name(name, pooled=self._goes_to_pool(name, like))
-        if found is not None:
-            yield self._directory(name, found), new
-            with _disk_errors(name):
-                await trio.to_thread.run_sync(forget_base, Path(found.path))
+    async def _target(self, name: str, *, like: str) -> AsyncIterator[tuple[Path, str]]:
+        """Yield the directory to fill, and the engine's name of its new copy.
+
+        Below feature level 4 the name is "": a node has only one copy for each volume, whose contents are replaced.
+        """
+        if not records_copies(self._provider.state()):
+            volume = self._provider.find(name)
+            with self._engine_errors():
+                if volume is None or volume.node_id != self._node_id:
+                    await self._refuse_stale(name, await self._provider.existing(name))
+                found = await self._provider.engine_volume(name)
+            yield self._directory(name, found), ""
             return
+        new = self._provider.new_name(name, pooled=self._goes_to_pool(name, like))
         async with self._filling(name, new):
             with self._engine_errors():
                 found = await self._provider.create_copy(name, new, like=like)
@@ -277,7 +314,7 @@ class VolumeData:
     async def _refuse_stale(self, name: str, found: VolumeState | None) -> None:
         """Below feature level 4 a node has one copy for each name, so new data would overwrite an earlier copy."""
         if found is not None:
-            with _disk_errors(name):
+            with disk_errors(name):
                 if await trio.to_thread.run_sync(os.listdir, self._directory(name, found)):
                     raise VolumeBusy(
                         f"node {self._node_id} has an earlier copy of volume {name!r}, which must not be overwritten:"
@@ -348,7 +385,7 @@ async def _fits_snapshot(name: str, found: VolumeState) -> bool:
     """Whether a snapshot of the copy can be taken, and would have all its files."""
     if not is_pooled(found.name):
         return False
-    with _disk_errors(name):
+    with disk_errors(name):
         has_nested = await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))
     if has_nested:
         log.warning("volume_read_file_by_file", volume=name, reason="a program has created subvolumes in it")
@@ -366,15 +403,17 @@ def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
     return True
 
 
-class _Pieces(AsyncIterator[bytes]):
+class ArchivePieces(AsyncIterator[bytes]):
     """The pieces of an archive. A worker thread packs them, at most a few pieces ahead of the reader.
 
     `finish` is called after the last piece is packed. If it raises VolumeError, the archive is incomplete.
+    After the last piece, `warning` is that of `write_archive`.
     """
 
     def __init__(
         self, name: str, directory: Path, compression: Compression, finish: Callable[[], Awaitable[None]]
     ) -> None:
+        self.warning = ""
         self._finish = finish
         self._name = name
         self._directory = directory
@@ -388,8 +427,10 @@ class _Pieces(AsyncIterator[bytes]):
 
         async with self._send:
             try:
-                with _disk_errors(self._name):
-                    await trio.to_thread.run_sync(write_archive, self._directory, write, self._compression)
+                with disk_errors(self._name):
+                    self.warning = await trio.to_thread.run_sync(
+                        write_archive, self._directory, write, self._compression
+                    )
                 await self._finish()
             except VolumeError as error:
                 self._failure = error
@@ -401,15 +442,3 @@ class _Pieces(AsyncIterator[bytes]):
             if self._failure is not None:
                 raise self._failure from None
             raise StopAsyncIteration from None
-
-
-@contextmanager
-def _disk_errors(name: str) -> Iterator[None]:
-    try:
-        yield
-    except ArchiveError as error:
-        raise ArchiveRefused(f"volume {name!r}: {error}") from error
-    except OSError as error:
-        if error.errno in _DISK_FULL:
-            raise VolumeStorageFull(f"no room on disk for volume {name!r}") from error
-        raise VolumeError(f"volume {name!r}: {error}") from error

@@ -54,19 +54,6 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     return result
 
 
-def replace_by_snapshot(subvolume: Path, source: Path) -> None:
-    """Replace a subvolume with a snapshot of the subvolume `source`, which copies no data. Raises OSError."""
-    remove_left_over(subvolume)
-    new = _name_beside(subvolume)
-    try:
-        btrfs.snapshot(source, new, read_only=False)
-        _copy_limit(subvolume, new)
-        _exchange(new, subvolume)
-        btrfs.sync(subvolume)
-    finally:
-        _remove(new)
-
-
 def is_interrupted(directory: Path) -> bool:
     """Whether `directory` may be a mixture of old and new contents. Quick enough for the event loop."""
     return os.path.exists(directory.parent / _UNDO)

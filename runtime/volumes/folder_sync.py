@@ -1,7 +1,7 @@
 """Copies the edits of a client's folder to a volume that containers use. Call the functions in a worker thread.
 
 The containers may put symbolic links anywhere in the volume, so each path is opened step by step, and no link is
-followed. The base of the next sync is beside the volume's directory, where containers do not see it.
+followed. `sync_base` stores the base of the next sync.
 """
 
 from __future__ import annotations
@@ -12,18 +12,19 @@ import os
 import secrets
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
 import msgspec
+from msgspec.structs import replace
 
-from consensus import durable
 from runtime.volumes.archive import ArchiveError, read_archive
 from runtime.volumes.directories import staging_beside
-from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncPlan, SyncReport, plan_sync
+from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncPlan, SyncReport, is_within, plan_sync
 from runtime.volumes.results import VolumeBusy
+from runtime.volumes.sync_base import read_base, write_base
 
 _MOST_INDEX_BYTES = 128 * 1024 * 1024
 """About 700,000 files."""
@@ -31,8 +32,13 @@ _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _FILE = os.O_NOFOLLOW | os.O_NONBLOCK
 
 
-def sync_folder(directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float) -> SyncReport:
+def sync_folder(
+    directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, keep: Callable[[bool], str] | None = None
+) -> SyncReport:
     """Compare `directory` with the folder that the archive in `read` describes, and copy the edits.
+
+    `keep` is called before files are replaced or removed, with whether containers may have written any of them. It
+    returns `SyncReport.kept`.
 
     Raises:
         ArchiveError: the archive is damaged, or lacks a file. Nothing was changed.
@@ -46,32 +52,29 @@ def sync_folder(directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s
         volume = _Files(directory)
         plan = plan_sync(index, base, volume.look, created_at_s=created_at_s)
         up_to_date = not (plan.copied or plan.removed or plan.conflicts) and plan.base == recorded
+        kept = ""
         if not (dry_run or plan.conflicts or up_to_date):
+            _check_contents(plan, index, staging)
+            replaced = [path for path in (*plan.copied, *plan.removed) if volume.has_seen(path)]
+            if replaced and keep is not None:
+                kept = keep(any(is_within(path, index.overwrite) for path in replaced))
             _carry_out(plan, index, volume, staging)
-            durable.write(_locate_base(directory), msgspec.msgpack.encode(plan.base))
-        return plan.report(up_to_date=up_to_date)
+            write_base(directory, msgspec.msgpack.encode(plan.base))
+        return replace(plan.report(up_to_date=up_to_date), kept=kept)
 
 
-def forget_base(directory: Path) -> None:
-    """Forget the last sync, because the volume has got other contents. Raises OSError."""
-    _locate_base(directory).unlink(missing_ok=True)
-
-
-def copy_base(directory: Path, target: Path) -> None:
-    """Give `target`, an exact copy of `directory`, the record of the last sync. Raises OSError."""
-    if _locate_base(directory).exists():
-        durable.write(_locate_base(target), _locate_base(directory).read_bytes())
-
-
-def _locate_base(directory: Path) -> Path:
-    return directory.parent / f".hivemind-base-{directory.name}"
+def compare_with_base(directory: Path, read: IO[bytes]) -> SyncReport:
+    """Report as a dry run does, from the base alone: for a volume that only syncs change. Raises as `sync_folder`."""
+    with staging_beside(directory) as staging:
+        read_archive(staging, read)
+        index, recorded = _read_index(staging), _read_base(directory)
+    plan = plan_sync(index, recorded or {}, (recorded or {}).get, created_at_s=0.0)
+    return plan.report(up_to_date=not (plan.copied or plan.removed or plan.conflicts) and plan.base == recorded)
 
 
 def _read_base(directory: Path) -> dict[str, Entry] | None:
-    try:
-        return msgspec.msgpack.decode(_locate_base(directory).read_bytes(), type=dict[str, Entry])
-    except FileNotFoundError:
-        return None
+    base = read_base(directory)
+    return None if base is None else msgspec.msgpack.decode(base, type=dict[str, Entry])
 
 
 def _read_index(staging: Path) -> FolderIndex:
@@ -93,13 +96,17 @@ def _find_member(staging: Path, name: str, what: str) -> Path:
     return path
 
 
-def _carry_out(plan: SyncPlan, index: FolderIndex, volume: _Files, staging: Path) -> None:
+def _check_contents(plan: SyncPlan, index: FolderIndex, staging: Path) -> None:
     entries = index.entries
     for path in plan.copied:
         if entries[path].kind == "file":
             with _find_member(staging, entries[path].content, repr(path)).open("rb") as file:
                 if hashlib.file_digest(file, "sha256").hexdigest() != entries[path].content:
                     raise ArchiveError(f"{path!r} has changed while it was read")
+
+
+def _carry_out(plan: SyncPlan, index: FolderIndex, volume: _Files, staging: Path) -> None:
+    entries = index.entries
     for path in plan.modes:
         volume.set_mode(path, entries[path].mode)
     for path in reversed(plan.removed):
@@ -139,6 +146,10 @@ class _Files:
             if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
                 raise
             return None
+
+    def has_seen(self, path: str) -> bool:
+        """Return whether `look` has found anything at `path`."""
+        return path in self._seen
 
     def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
         """Return the status of what is at `path`. Raises VolumeBusy if a container has written it since `look`."""

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
 
+import structlog
 from msgspec import Struct
 
 from runtime.peers.nodes import NOTHING, Nodes, Service
 from runtime.peers.pieces import Download, declare_download, declare_upload
 from runtime.peers.responses import ErrorFamily
+from runtime.volumes.archive import PIECE_BYTES
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
@@ -18,11 +21,15 @@ from runtime.volumes.results import (
     ArchiveRefused,
     ArrivedData,
     Compression,
+    LoadedDump,
     StoredBackup,
     VolumeContents,
     VolumeError,
     VolumeUnreachable,
 )
+from runtime.volumes.thread_streams import in_turn
+
+log = structlog.get_logger()
 
 VOLUME_ERRORS = ErrorFamily(VolumeError, VolumeUnreachable, {kind.code: kind for kind in KINDS})
 _READ_TIMEOUT_S = 60.0
@@ -87,8 +94,12 @@ ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS
 STORED = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
 """The stored backups of a schedule, newest first."""
 RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
-RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, VolumeContents, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, LoadedDump, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 """Handled by `DumpRestores`."""
+KEEP_LACK = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
+"""Why the volume's data cannot be kept before a dump is loaded; "" if it can."""
+SYNC_BASE = declare_download("volume.sync_base", str, VOLUME_ERRORS)
+"""The record of the last sync of a volume's folder; no bytes if there is none."""
 READ_STORED = declare_download("volume.read_stored", ReadStoredRequest, VOLUME_ERRORS)
 BACKUP = declare_download("volume.backup", BackupRequest, VOLUME_ERRORS)
 RESTORE = declare_upload("volume.restore", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
@@ -107,6 +118,8 @@ class VolumeGateway:
         self._local = local
         nodes.serve(USAGE, local.usage)
         nodes.serve(COPY, lambda request: local.copy(request.source, request.name))
+        nodes.serve(KEEP_LACK, local.explain_lack)
+        nodes.serve_streaming(SYNC_BASE, self._send_base)
         nodes.serve(FETCH, self._fetch)
         nodes.serve(ARRIVED, _ignore_arrival)
         nodes.serve(STORED, backups.stored)
@@ -121,8 +134,24 @@ class VolumeGateway:
 
     async def _fetch(self, request: FetchRequest) -> ArrivedData:
         wanted = BackupRequest(request.snapshot or request.name, "zstd", moving=not request.snapshot)
+        base = await self._fetch_base(request.node_id, wanted.name)
         async with self._nodes.call_streaming(request.node_id, BACKUP, wanted) as pieces:
-            return await self._local.restore(request.name, pieces)
+            return await self._local.restore(request.name, pieces, base)
+
+    @asynccontextmanager
+    async def _send_base(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        base = await self._local.read_sync_base(name) or b""
+        async with aclosing(in_turn(base[at : at + PIECE_BYTES] for at in range(0, len(base), PIECE_BYTES))) as pieces:
+            yield pieces
+
+    async def _fetch_base(self, node_id: str, name: str) -> bytes | None:
+        try:
+            async with self._nodes.call_streaming(node_id, SYNC_BASE, name) as pieces:
+                return b"".join([piece async for piece in pieces]) or None
+        except VolumeError as error:
+            # Older versions lack the service. Without a base, the next deploy asks about each file that differs.
+            log.warning("sync_base_not_fetched", volume=name, node=node_id, reason=str(error))
+            return None
 
     def backup(self, node_id: str, name: str, compression: Compression, *, kept: str = "") -> Download:
         """Open an archive of the volume, or of its copy with the engine's name `kept`, in pieces.

@@ -35,7 +35,7 @@ def container_mounts(
 
 def mount_of(mount: VolumeMount, volume: Volume | None, engine_name: str) -> Mount:
     """The engine's mount for `mount`. If the cluster has no such volume, it is mounted as a local one."""
-    read_only = mount.read_only or (volume is not None and volume.snapshot)
+    read_only = mount.read_only or (volume is not None and volume.is_read_only)
     name = short(mount.name)
     match volume:
         case Volume(type="hostpath", path=str(path)):
@@ -61,7 +61,7 @@ def _bind(mount: BindMount) -> Mount:
 
 def is_of_engine(volume: Volume | None) -> bool:
     """Whether the engine needs a volume of its own for it, which must exist before the container is created."""
-    return volume is None or volume.type in ("local", "nfs", "network")
+    return volume is None or volume.type in ("local", "nfs", "network", "folder")
 
 
 def driver_options(volume: Volume | None, address: str = "") -> Mapping[str, str]:

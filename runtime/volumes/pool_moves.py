@@ -33,12 +33,12 @@ from runtime.supervision.containment import contain, explain
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.data import VolumeData
-from runtime.volumes.folder_sync import copy_base
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.volumes.sizes import count_allocated
+from runtime.volumes.sync_base import copy_base
 from runtime.volumes.tree_copy import QUIET_S, TreeCopy
 from runtime.volumes.uses import ALIVE
 

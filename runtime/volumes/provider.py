@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -16,13 +16,14 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
-from consensus.model.copy_record import CopyName, LiveCopy, is_pooled, legacy_name, unique_name
+from consensus.model.copy_record import CopyName, DumpLoad, LiveCopy, is_pooled, legacy_name, unique_name
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_missing, find_live_copy, records_copies
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
+from consensus.store import lookups
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
@@ -42,6 +43,9 @@ _NO_QUOTA = "quota"
 """Identifies the engine's error on file systems without quotas ("quota size requested but no quota support")."""
 
 
+ProvideFolder = Callable[[Volume], Awaitable[VolumeState]]
+
+
 class VolumeProvider:
     """Provides volumes as the cluster's state describes them. Methods that use the engine raise EngineError.
 
@@ -51,6 +55,7 @@ class VolumeProvider:
         unseal: decrypts what is sealed for the cluster's members, and raises CryptoError if it cannot.
         urls: checks the servers of guarded volumes; by default no address of a node is allowed.
         pool: has the copies whose names are pooled; None if this node has no pool.
+        provide_folder: returns the engine's volume for a volume of type `folder`, and raises as `engine_volume`.
 
     Attributes:
         uses: the uses of volumes on this node.
@@ -68,7 +73,9 @@ class VolumeProvider:
         unseal: Callable[[bytes], bytes] | None = None,
         urls: UserUrls | None = None,
         pool: StoragePool | None = None,
+        provide_folder: ProvideFolder | None = None,
     ) -> None:
+        self._provide_folder = provide_folder
         self._pooled = None if pool is None else PooledVolumes(pool, engine)
         self._urls = urls or UserUrls()
         self._unseal = unseal
@@ -104,6 +111,10 @@ class VolumeProvider:
             InvalidSpec: the volume's size must be enforced, but cannot be, or its server is not allowed.
         """
         volume = self.find(name)
+        if volume is not None and volume.type == "folder":
+            if self._provide_folder is None:
+                raise InvalidSpec(f"volume {name}: this node cannot get the files of a folder")
+            return await self._provide_folder(volume)
         if not records_copies(self.state()):
             return await made_whole(name, await self._provide_legacy(name))
         if volume is not None and volume.is_remote:
@@ -189,10 +200,12 @@ class VolumeProvider:
 
     async def follow_sizes(self, pooled: Mapping[str, VolumeState]) -> None:
         """Give the live copies among `pooled` the limits that their volumes have now."""
+        state = self.state()
         for found in pooled.values():
-            name = found.labels[labels.VOLUME]
-            volume, copy = self.find(name), find_live_copy(self.state(), name, self.node_id)
-            if volume is not None and copy is not None and copy.engine_name == found.name:
+            # Not by its label: a kept copy may have become the data of another volume.
+            copies = (state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, found.name))
+            name = next((copy.volume for copy in copies if copy.node_id == self.node_id), "")
+            if (volume := state.volumes.get(name)) is not None:
                 try:
                     await self._require_pool().limit(found, volume.size_bytes)
                 except PoolFailed as error:
@@ -205,9 +218,9 @@ class VolumeProvider:
         else:
             await self._engine.remove_volume(engine_name)
 
-    async def renew(self, name: str, found: VolumeState) -> None:
+    async def renew(self, name: str, found: VolumeState, load: DumpLoad | None = None) -> None:
         """Have the cluster confirm that the copy is live, before its contents are replaced. Raises VolumeBusy."""
-        await self.record(name, RenewCopy(name, self.node_id, found.name))
+        await self.record(name, RenewCopy(name, self.node_id, found.name, load))
 
     async def _provide_copy(self, name: str) -> VolumeState:
         """No container starts before the cluster has recorded the copy. Otherwise the node could be replaced after a

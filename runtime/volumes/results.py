@@ -5,7 +5,7 @@ VolumeError
 ├── VolumeNotHere        the node has no data of the volume
 ├── VolumeUnsupported    the daemon cannot read the volume's files from where it runs
 ├── VolumeBusy           temporary: another operation uses the volume
-├── ArchiveRefused       the archive is incomplete or damaged, or the directory changed while it was read
+├── ArchiveRefused       the archive is incomplete or damaged, or the directory was deleted while it was read
 ├── VolumeStorageFull    temporary: the disk of the volume's node has no room
 ├── DumpFailed           the command that makes or loads a dump has failed, or could not run
 ├── BackupMissing        there is no such schedule, or no backup of that name
@@ -19,6 +19,8 @@ from typing import ClassVar, Literal
 from msgspec import Struct
 
 Compression = Literal["gzip", "zstd"]
+FAILURE_MARK = b"\0hivemind-failure\0"
+"""Precedes the error at the end of an archive that the API breaks off. HTTP has no other place for it by then."""
 
 
 class VolumeContents(Struct, frozen=True):
@@ -32,10 +34,16 @@ class ArrivedData(VolumeContents, frozen=True, omit_defaults=True):
     """The contents after a restore, a copy or a move.
 
     `engine_name` is the new copy that has them, which the cluster must record. It is "" if they have replaced those of
-    the live copy, and below feature level 4.
+    the live copy, as they do below feature level 4 and on nodes of version 0.4.
     """
 
     engine_name: str = ""
+
+
+class LoadedDump(VolumeContents, frozen=True, omit_defaults=True):
+    """A restored dump. `remark` says what has become of the data before, and what else the user should know."""
+
+    remark: str = ""
 
 
 class StoredBackup(Struct, frozen=True):

@@ -29,6 +29,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
 from consensus.queries.drain import measure_drain_progress
+from hivemind.orchestrator.rescheduling import GRACE_S
 from runtime.volumes import engine_copy
 from tests.consensus.making import ADMIN, CLUSTER
 from tests.sim.data_world import DATA, DataWorld
@@ -383,7 +384,9 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
     async with running(tmp_path, SHAPES["one replica"]) as world:
         lost, (volume,) = home(world), world.fsm.state.volumes
         lost.stop(power=True)
-        await trio.sleep(30)
+        await trio.sleep(GRACE_S - 10)
+        assert home(world) is lost
+        await trio.sleep(40)
         await world.settle()
         assert home(world) is not lost
         assert world.starts[-1].found == []

@@ -15,6 +15,7 @@ nft            applies changes through netlink or, where they are too complex fo
 bridge_filter  the bridge settings that the rules depend on
 bridge_probe   proves with packets that rules apply between the containers of this node
 conntrack      deletes the kernel's entries for UDP clients whose backend is gone
+resets         resets the TCP connections whose server is off or fenced
 traffic_log    writes connections logged by policies to the daemon's log
 driver         keeps the kernel's tables up to date
 errors         the error of this package

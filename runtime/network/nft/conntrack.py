@@ -2,8 +2,8 @@
 
 NAT rules are applied to the first packet of a connection only. A UDP client that keeps using one socket therefore keeps
 sending to the backend of its first datagram, even after that backend is gone. Without its entry, the client's next
-datagram gets a new backend. TCP does not need this, because the connections of a stopped backend end.
-The entries also tell the proxy of a group of ports which port a datagram was sent to.
+datagram gets a new backend. The entries also tell the proxy of a group of ports which port a datagram was sent to, and
+which TCP connections pass through this machine.
 
 Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags net/netfilter/nf_internals.h.
 """
@@ -17,6 +17,8 @@ import socket
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from itertools import chain
+
+from msgspec import Struct
 
 from runtime.network.address_table import SAME_PORT
 from runtime.network.frontends import Frontend, PortGroup, first_port, port_address, port_number
@@ -44,6 +46,9 @@ _ADDRESSES, _PROTOCOL = 1, 2
 _SOURCE, _TARGET, _SOURCE6, _TARGET6 = 1, 2, 3, 4
 _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 2, 3
 _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 1, 1 << 3, 1 << 5
+_PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
+_OPEN_STATES = range(1, 6)
+"""From SYN_SENT to CLOSE_WAIT, in which one side has closed, and may wait for the other (nf_conntrack_tcp.h)."""
 _READ_BYTES = 8192
 _UDP = attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
 _MAX_FILTERED_DUMPS = 16
@@ -74,6 +79,30 @@ def _delete_all(header: bytes, originals: Iterable[bytes]) -> int:
             return sum(_delete(kernel, header, original) for original in list(originals))
     except OSError as error:
         raise NftError(f"stale connection tracking entries cannot be deleted: {error.strerror}") from error
+
+
+class TcpFlow(Struct, frozen=True):
+    """An open connection from `client` to `server`, which this machine's rules have led to `backend`."""
+
+    client: Endpoint
+    server: Endpoint
+    backend: Endpoint
+
+
+def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpFlow]:
+    """Return the connections that are open or being opened. Blocks: run it in a thread. Raises OSError.
+
+    Args:
+        mentioning: the first bytes of addresses. Entries without any of them are skipped, since decoding takes long.
+    """
+    header, flows = _FAMILY_HEADER6 if is_ipv6 else _FAMILY_HEADER, []
+    for body in dump(_NETLINK_NETFILTER, _GET, header):
+        if any(part in body for part in mentioning):
+            entry = _by_type(body[len(header) :])
+            state = _by_type(_by_type(entry.get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")).get(_TCP_STATE)
+            if state is not None and state[0] in _OPEN_STATES:
+                flows.append(TcpFlow(*_source_and_target(entry[_ORIGINAL]), _source_and_target(entry[_REPLY])[0]))
+    return flows
 
 
 def original_port(client: Endpoint, proxy: Endpoint) -> int:

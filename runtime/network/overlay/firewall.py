@@ -97,6 +97,7 @@ def input_rules(plan: OverlayPlan, underlay: str) -> list[str]:
         rules += [
             f"-A {INPUT} -s {range_} -p {protocol} -m {protocol} --dport {port} -j ACCEPT" for protocol, port in ports
         ]
+        rules.append(f"-A {INPUT} -s {range_} -p icmp -m icmp --icmp-type 8 -j ACCEPT")
     return rules
 
 

@@ -7,7 +7,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 import structlog
@@ -19,6 +20,7 @@ from runtime.network.overlay.direct_probes import DirectProbes
 from runtime.network.overlay.echo import EchoSocket
 from runtime.network.overlay.plan import ECHO_PORT, OverlayPlan, Peer
 from runtime.network.overlay.tunnel_probes import Length, Probe, TunnelProbes
+from runtime.peers.errors import PeerError
 
 log = structlog.get_logger()
 
@@ -48,12 +50,17 @@ class LocalOverlay(container_probes.LocalOverlay, Protocol):
         ...
 
 
+async def _assume_answer(node_id: str) -> None:
+    await trio.lowlevel.checkpoint()
+
+
 class Prober:
     """Probes the other nodes through the overlay.
 
     Args:
         should_answer: whether a node, given by its id, is up.
         containers_of: the addresses of a node's containers that every other container may reach.
+        ping: returns when a node's daemon has answered outside of the overlay, and raises PeerError.
     """
 
     def __init__(
@@ -61,8 +68,10 @@ class Prober:
         should_answer: Callable[[str], bool],
         *,
         containers_of: Callable[[str], Sequence[str]] = lambda node_id: (),
+        ping: Callable[[str], Awaitable[object]] = _assume_answer,
         period_s: float = PERIOD_S,
     ) -> None:
+        self._ping = ping
         self._should_answer = should_answer
         self._containers_of = containers_of
         self._period_s = period_s
@@ -127,8 +136,17 @@ class Prober:
                     for length in Length:
                         packet_bytes = mtu if length is Length.FULL else 0
                         through_tunnel.probe(peer.gateway, (peer.node_id, length), packet_bytes)
+                await self._excuse_slow_daemons(plan)
                 self._set_tunnel_problems(overlay, self._tunnel_probes.problems(plan, mtu))
             await trio.sleep(self._period_s)
+
+    async def _excuse_slow_daemons(self, plan: OverlayPlan) -> None:
+        """Daemons answer the probes. So a missed one says nothing of the tunnel while either daemon is slow."""
+        for node_id in self._tunnel_probes.list_silent(plan):
+            with trio.move_on_after(self._period_s / 3), suppress(PeerError):
+                await self._ping(node_id)
+                continue
+            self._tunnel_probes.reset(node_id)
 
     def _probe_directly(self, overlay: LocalOverlay, direct: EchoSocket[str], mtu: int) -> None:
         before = self._direct_probes.reachable

@@ -48,6 +48,11 @@ class TunnelProbes:
             peer for peer in probed_peers(plan, should_answer) if not self._tracker.missed((peer.node_id, Length.SHORT))
         ]
 
+    def list_silent(self, plan: OverlayPlan) -> list[str]:
+        """Return the ids of the nodes that have missed a probe of the previous round."""
+        names = (peer.node_id for peer in plan.peers)
+        return [name for name in names if any(self._tracker.missed((name, length)) for length in Length)]
+
     def record_answer(self, probe: Probe) -> None:
         self._tracker.record_answer(probe)
 

@@ -1,9 +1,10 @@
 """Scheduled backups of this node's volumes.
 
-runner            runs the backups that the cluster has assigned to this node, and reports their results
-volume_backups    makes, lists and restores backups
+runner            runs this node's backups and verifications, and reports their results
+volume_backups    makes, lists, verifies and restores backups
 dumps             runs the commands that make and load dumps in containers
 dump_restores     checks stored dumps, and loads them
+dump_contents     finds out what a dump of MySQL has
 commands          the command lines of dumps, with the scripts in `presets/`
 dump_format       compresses and marks the output of a command
 names             pure: the names of backups, and which backups have expired

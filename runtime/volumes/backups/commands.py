@@ -38,17 +38,22 @@ def build_restore_command(dump: Dump, size_bytes: int) -> list[str]:
 def _build_script(dump: Dump, action: Literal["dump", "restore"]) -> list[str]:
     if dump.preset is None:
         return ["sh", "-c", _OWN, "sh", dump.command if action == "dump" else dump.restore_command]
+    return build_preset_command(dump.preset, action)
+
+
+def build_preset_command(preset: str, action: str) -> list[str]:
+    """Return a command that calls a function of a preset: see `presets/common.sh`."""
     folder = files(__package__) / "presets"
-    return ["sh", "-c", "\n".join([*((folder / f"{name}.sh").read_text() for name in ("common", dump.preset)), action])]
+    return ["sh", "-c", "\n".join([*((folder / f"{name}.sh").read_text() for name in ("common", preset)), action])]
 
 
-def build_environment(dump: Dump, spec: WorkloadSpec) -> dict[str, str]:
+def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
     """Return the variables that a preset needs beside the container's own.
 
     The image of Redis has no variables, and the server overwrites its command line. So only the spec tells its port,
     its password and its file of settings.
     """
-    if dump.preset != "redis":
+    if preset != "redis":
         return {}
     given = [*(spec.entrypoint or ()), *(spec.command or ()), *(spec.args or ())]
     words, found = _split_scripts(given), {}

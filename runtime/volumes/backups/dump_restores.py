@@ -4,53 +4,132 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
+from functools import partial
 from typing import IO, cast
 
 import structlog
 import trio
 from msgspec import Struct
 
+from consensus.commands import EndDumpLoad
+from consensus.model.backup import BackupSpec
+from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.dumps import list_replicas
+from consensus.queries.undo import can_undo, describe_keeping
+from consensus.replica.attempts import insist
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.engine.base import VolumeState
 from runtime.engine.errors import EngineError
 from runtime.supervision.containment import contain
+from runtime.supervision.workers import Workers
 from runtime.volumes.archive import ArchiveError
+from runtime.volumes.backups.dump_contents import survey_mysql
 from runtime.volumes.backups.dump_format import check_dump, unpack_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.data import VolumeData
 from runtime.volumes.provider import VolumeProvider
-from runtime.volumes.results import ArchiveRefused, DumpFailed, VolumeContents, VolumeError, VolumeNotHere
+from runtime.volumes.results import (
+    ArchiveRefused,
+    DumpFailed,
+    LoadedDump,
+    VolumeError,
+    VolumeNotHere,
+    VolumeStorageFull,
+)
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 log = structlog.get_logger()
 
+_RETRY_S = 2.0
+_REPAIR_S = 300.0
+_REPORT_S = 60.0
 
-class RestoreDumpRequest(Struct, frozen=True, kw_only=True):
-    """Load the dump `backup` of `schedule` in the app that mounts `volume`, and whose bare name is `app`."""
+
+class RestoreDumpRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Load the dump `backup` of `schedule` in the app that mounts `volume`, and whose bare name is `app`.
+
+    With `require_undo`, nothing is loaded unless the present data can be kept.
+    """
 
     schedule: str
     backup: str
     volume: str
     app: str
+    require_undo: bool = False
+
+
+class _Progress(Struct):
+    """The load of a restore and the copy that gets it, once the database may have changed."""
+
+    load: DumpLoad | None = None
+    engine_name: str = ""
 
 
 class DumpRestores:
-    """Restores are tasks of `run`, so that a client whose connection breaks leaves no database half loaded."""
+    """Restores are tasks of `run`, so that a client whose connection breaks leaves no database half loaded.
 
-    def __init__(self, backups: VolumeBackups, commands: DumpCommands, provider: VolumeProvider) -> None:
+    The state has each load from before its first change until its end. So if a daemon or its machine dies in between,
+    the next daemon that has the volume repairs the database, or has its old data brought back.
+    """
+
+    def __init__(
+        self,
+        backups: VolumeBackups,
+        commands: DumpCommands,
+        data: VolumeData,
+        provider: VolumeProvider,
+        *,
+        fsm: StateMachine,
+        proposer: Proposer,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
         self._backups = backups
         self._commands = commands
+        self._data = data
         self._provider = provider
+        self._fsm = fsm
+        self._proposer = proposer
+        self._caught_up = caught_up
         self._send, self._receive = trio.open_memory_channel[Callable[[], Awaitable[None]]](0)
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow_loads)
             async for work in self._receive:
                 nursery.start_soon(work)
 
-    async def restore(self, request: RestoreDumpRequest) -> VolumeContents:
+    async def _follow_loads(self) -> None:
+        await self._caught_up()
+        async with trio.open_nursery() as nursery:
+            workers, node_id = Workers(nursery), self._provider.node_id
+            while True:
+                copies = self._fsm.state.live_copies
+                loads = [(each, each.load) for each in copies.values() if each.load and each.node_id == node_id]
+                workers.update(
+                    {
+                        (copy.engine_name, load): (f"volume {copy.volume}", partial(self._take_over, copy, load))
+                        for copy, load in loads
+                    }
+                )
+                await self._fsm.wait_for_change(live_copies=copies)
+
+    async def _take_over(self, copy: LiveCopy, load: DumpLoad) -> None:
+        """End a load that no restore of this daemon attends to. It is cancelled when the state no longer has it."""
+        while True:
+            if not self._commands.is_reserved(copy.volume):
+                with self._commands.reserve(copy.volume):
+                    if await self._end_failed(copy.volume, copy.engine_name, load):
+                        return
+            await trio.sleep(_RETRY_S)
+
+    async def restore(self, request: RestoreDumpRequest) -> LoadedDump:
         """Check the whole dump, then load it. Returns its size without compression. Raises VolumeError."""
         done = trio.Event()
-        result: VolumeContents | VolumeError = DumpFailed("the node's daemon has stopped during the restore")
+        result: LoadedDump | VolumeError = DumpFailed("the node's daemon has stopped during the restore")
 
         async def work() -> None:
             nonlocal result
@@ -72,34 +151,113 @@ class DumpRestores:
             raise result
         return result
 
-    async def _restore(self, request: RestoreDumpRequest) -> VolumeContents:
-        schedule, name, volume = request.schedule, request.backup, request.volume
+    async def _restore(self, request: RestoreDumpRequest) -> LoadedDump:
+        schedule, name = request.schedule, request.backup
         spec, parsed, stderr = self._backups.find_spec(schedule), parse_name(name), StderrTail()
         if parsed is None or spec.dump is None or parsed.dump != spec.dump.kind:
             raise DumpFailed(f"the commands of schedule {schedule!r} are not those that have made {name!r}")
-        try:
-            with self._commands.reserve(volume), trio.move_on_after(spec.timeout_s):
-                async with self._backups.read(schedule, name) as pieces:
-                    size_bytes = await trio.to_thread.run_sync(check_dump, cast(IO[bytes], ThreadReader(pieces)))
-                async with self._backups.read(schedule, name) as pieces:
-                    task = await self._commands.find_replica(volume, request.app)
-                    self._commands.check(spec, task)
-                    await self._begin_line(volume)
-                    async with aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
-                        await self._commands.load(spec, task, output, size_bytes, stderr)
-                return VolumeContents(size_bytes, 0)
-        except ArchiveError as error:
-            raise ArchiveRefused(f"{name} is damaged: {error}") from error
-        except DumpFailed as error:
-            raise DumpFailed(stderr.explain(f"{name} was not restored: {error}")) from error
-        raise DumpFailed(stderr.explain(f"{name} was not restored within {spec.timeout}"))
+        progress = _Progress()
+        with self._commands.reserve(request.volume):
+            try:
+                with trio.move_on_after(spec.timeout_s):
+                    return await self._load(request, spec, stderr, progress)
+                failure: VolumeError = DumpFailed(stderr.explain(f"{name} was not restored within {spec.timeout}"))
+            except ArchiveError as error:
+                failure = ArchiveRefused(f"{name} is damaged: {error}")
+            except DumpFailed as error:
+                failure = DumpFailed(stderr.explain(f"{name} was not restored: {error}"))
+            except VolumeError as error:
+                failure = error
+            if progress.load is None:
+                raise failure
+            await self._end_failed(request.volume, progress.engine_name, progress.load)
+        raise type(failure)(f"{failure}. {self._describe_rest(request.volume, progress)}") from failure
 
-    async def _begin_line(self, volume: str) -> None:
-        """Give the data a new line, so that the last backup from before the restore never expires."""
+    async def _load(
+        self, request: RestoreDumpRequest, spec: BackupSpec, stderr: StderrTail, progress: _Progress
+    ) -> LoadedDump:
+        schedule, name, volume = request.schedule, request.backup, request.volume
+        async with self._backups.read(schedule, name) as pieces:
+            size_bytes, variables = await trio.to_thread.run_sync(_survey, spec, cast(IO[bytes], ThreadReader(pieces)))
+        task = await self._commands.find_replica(volume, request.app)
+        preset = self._commands.check(spec, task).preset or ""
+        if preset:
+            await self._commands.call_preset(preset, "prepare", task, stderr, variables)
+        found = await self._find_data(volume)
+        undo_id, remark = await self._keep(request)
+        load = DumpLoad(backup=name, app=request.app, preset=preset, undo_id=undo_id)
+        async with self._backups.read(schedule, name) as pieces:
+            # The new line keeps the last backup from before the restore from expiring.
+            await self._provider.renew(volume, found, load if can_undo(self._fsm.state) else None)
+            progress.load, progress.engine_name = load, found.name
+            async with aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
+                await self._commands.load(spec, task, output, size_bytes, stderr)
+        # A restore that has succeeded must not be undone because its time is over.
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
+            await self._end(volume, found.name, is_whole=True)
+        self._require_ended(volume, found.name)
+        return LoadedDump(size_bytes, 0, ". ".join([remark, *(f"Note that {each}" for each in stderr.warnings)]))
+
+    async def _find_data(self, volume: str) -> VolumeState:
         try:
             found = await self._provider.existing(volume)
         except EngineError as error:
             raise DumpFailed(f"the container engine has failed: {error}") from error
         if found is None:
             raise VolumeNotHere(f"volume {volume!r} has no data on node {self._provider.node_id}")
-        await self._provider.renew(volume, found)
+        return found
+
+    async def _keep(self, request: RestoreDumpRequest) -> tuple[str, str]:
+        """Keep the volume's data if possible. Returns the id of the kept copy or "", and a sentence about it."""
+        if lack := await self._data.explain_lack(request.volume):
+            if request.require_undo:
+                raise VolumeStorageFull(f"nothing was changed, because the present data cannot be kept: {lack}")
+            return "", f"The data from before was not kept: {lack}"
+        undo_id, state = await self._data.keep(request.volume, f"the restore of {request.backup}"), self._fsm.state
+        return undo_id, f"The data from before is kept {describe_keeping(state, state.volumes[request.volume])}"
+
+    def _require_ended(self, volume: str, engine_name: str) -> None:
+        copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
+        if copy is None or copy.engine_name != engine_name or copy.load is not None:
+            raise DumpFailed("the cluster has not recorded the end of the restore")
+
+    async def _end_failed(self, volume: str, engine_name: str, load: DumpLoad) -> bool:
+        """Make the database whole after a load that has failed. Returns False if that must be tried again."""
+        if load.preset and (load.is_atomic or not load.undo_id):
+            stderr = StderrTail()
+            try:
+                with trio.fail_after(_REPAIR_S):
+                    task = await self._commands.find_replica(volume, load.app)
+                    await self._commands.call_preset(load.preset, "repair", task, stderr)
+            except (DumpFailed, trio.TooSlowError) as error:
+                log.warning("database_not_repaired", volume=volume, reason=stderr.explain(str(error) or "no answer"))
+                # Without its app the database cannot be repaired, and the record would keep the volume from moving.
+                if load.is_atomic and list_replicas(self._fsm.state, volume, load.app):
+                    return False
+        with trio.move_on_after(_REPORT_S):
+            await self._end(volume, engine_name, is_whole=load.is_atomic)
+            return True
+        return False
+
+    async def _end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
+        if can_undo(self._fsm.state):
+            await insist(self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole))
+
+    def _describe_rest(self, volume: str, progress: _Progress) -> str:
+        """Say what a failed load has left."""
+        assert progress.load is not None
+        copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
+        if progress.load.is_atomic:
+            return "The database has all of its old data, or all of the dump if the failure came at the very end"
+        if not progress.load.undo_id:
+            return "The volume may have only a part of the dump, and the data from before was not kept"
+        if copy is not None and copy_id(copy.engine_name) == progress.load.undo_id:
+            return "The volume has its data from before again, and its apps restart with it"
+        return f"The volume may have only a part of the dump: the data from before is kept copy {progress.load.undo_id}"
+
+
+def _survey(spec: BackupSpec, read: IO[bytes]) -> tuple[int, dict[str, str]]:
+    """Check a stored dump, and return its size without compression, and the variables for its preset's `prepare`."""
+    if spec.dump is not None and spec.dump.preset == "mysql":
+        return survey_mysql(unpack_dump(read))
+    return check_dump(read), {}

@@ -2,48 +2,73 @@
 
 from __future__ import annotations
 
+import re
 import secrets
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import partial
 
 import trio
 
 from consensus.model.backup import BackupSpec, Dump
 from consensus.model.task import Task, TaskState
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.dumps import explain_unapproved, list_replicas
 from consensus.store.state import State
 from runtime.container_access import ExecStream
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.volumes.archive import PIECE_BYTES
-from runtime.volumes.backups.commands import build_dump_command, build_environment, build_restore_command
+from runtime.volumes.backups.commands import (
+    build_dump_command,
+    build_environment,
+    build_preset_command,
+    build_restore_command,
+)
 from runtime.volumes.backups.dump_format import DumpPacker
 from runtime.volumes.results import Compression, DumpFailed, VolumeBusy
+from runtime.volumes.tar_writer import WARNING
 
 START_WAIT_S = 60.0
 """How long a command waits for a replica that is starting, as after a move or a fail-over."""
 _POLL_S = 0.5
 _TAIL_BYTES = 1000
+_MOST_LINES = 3
+_ERROR = re.compile(rb"\b(error|fatal|panic)\b", re.IGNORECASE)
 
 
 class StderrTail:
-    """The end of what a command has written to stderr."""
+    """The end of what a command has written to stderr, its first errors, and the warnings of a preset."""
 
     def __init__(self) -> None:
-        self._tail = b""
+        self.warnings: list[str] = []
+        self._tail = self._line = b""
+        self._errors: list[bytes] = []
 
     def add(self, data: bytes) -> None:
         self._tail = (self._tail + data)[-_TAIL_BYTES:]
+        *lines, self._line = (line[:_TAIL_BYTES] for line in (self._line + data).split(b"\n"))
+        for line in lines:
+            if line.startswith(WARNING.encode()) and len(self.warnings) < _MOST_LINES:
+                self.warnings.append(_flatten(line).removeprefix(WARNING))
+            elif _ERROR.search(line) and len(self._errors) < _MOST_LINES:
+                self._errors.append(line[: _TAIL_BYTES // _MOST_LINES])
 
     def explain(self, error: str) -> str:
-        """Return `error` with the tail, in one line of printable characters."""
-        lines = ("".join(c if c.isprintable() else " " for c in line) for line in self._list_lines())
-        text = " | ".join(filter(None, map(str.strip, lines)))
+        """Return `error` with the tail, in one line of printable characters.
+
+        pg_dump and mysqldump print the failed statement after the error. If that has pushed it out, the errors count.
+        """
+        has_all = all(line in self._tail for line in self._errors)
+        text = _flatten(self._tail if has_all else b"\n".join(self._errors))
         return f"{error}: {text}" if text else error
 
-    def _list_lines(self) -> list[str]:
-        return self._tail.decode(errors="replace").splitlines()
+
+def _flatten(output: bytes) -> str:
+    lines = (
+        "".join(c if c.isprintable() else " " for c in line) for line in output.decode(errors="replace").splitlines()
+    )
+    return " | ".join(filter(None, map(str.strip, lines)))
 
 
 class DumpCommands:
@@ -84,6 +109,8 @@ class DumpCommands:
         """
         mark = secrets.token_hex(16)
         with self.reserve(spec.volume):
+            if (copy := find_live_copy(self._state(), spec.volume, self._node_id)) and copy.load:
+                raise VolumeBusy(f"volume {spec.volume!r} is being repaired after a restore that was cut off")
             async with self._run(spec, task, lambda dump: build_dump_command(dump, mark)) as command:
                 yield _Output(command, mark.encode(), spec.compression, stderr)
 
@@ -130,6 +157,19 @@ class DumpCommands:
             if given_bytes != size_bytes:
                 raise DumpFailed("the command has ended before it has read the whole dump")
 
+    async def call_preset(
+        self, preset: str, action: str, task: Task, stderr: StderrTail, variables: Mapping[str, str] | None = None
+    ) -> None:
+        """Run a function of a preset that has neither input nor output, such as `prepare`, in `task`."""
+        env = build_environment(preset, self._state().resolve_spec(task)) | dict(variables or {})
+        async with self._start(task, build_preset_command(preset, action), env) as command:
+            while await _receive_stdout(command, stderr):
+                pass
+            await _require_success(command)
+
+    def is_reserved(self, volume: str) -> bool:
+        return volume in self._reserved
+
     def check(self, spec: BackupSpec, task: Task) -> Dump:
         """Return the schedule's dump, if its commands may run in `task`."""
         if spec.dump is None:
@@ -138,15 +178,17 @@ class DumpCommands:
             raise DumpFailed(reason)
         return spec.dump
 
-    @asynccontextmanager
-    async def _run(
+    def _run(
         self, spec: BackupSpec, task: Task, build: Callable[[Dump], Sequence[str]]
-    ) -> AsyncIterator[ExecStream]:
+    ) -> AbstractAsyncContextManager[ExecStream]:
         dump = self.check(spec, task)
-        env = build_environment(dump, self._state().resolve_spec(task))
+        return self._start(task, build(dump), build_environment(dump.preset, self._state().resolve_spec(task)))
+
+    @asynccontextmanager
+    async def _start(self, task: Task, words: Sequence[str], env: Mapping[str, str]) -> AsyncIterator[ExecStream]:
         engine_id = task.status.engine_id or ""
         with _translate_engine_errors():
-            async with self._engine.exec_stream(engine_id, build(dump), env=env, kill_at_end=True) as command:
+            async with self._engine.exec_stream(engine_id, words, env=env, kill_at_end=True) as command:
                 yield command
 
 

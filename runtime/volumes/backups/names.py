@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import math
 import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from itertools import accumulate
 
 from msgspec import Struct
 
-from consensus.model.backup import BackupSchedule, Retention
+from consensus.model.backup import LEAST_KEPT, BackupSchedule, Retention
 from consensus.model.namespace import word
 from runtime.volumes.results import Compression, StoredBackup
 
@@ -92,9 +94,17 @@ def parse_name(text: str) -> BackupName | None:
 
 
 def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
-    """The backups of `volume` among `names`, newest first."""
+    """The backups of `volume` among `names`, newest first.
+
+    Among the backups of one schedule the numbers decide, since the times may be those of a wrong clock.
+    """
     backups = [name for text in names if (name := parse_name(text)) is not None and name.volume == word(volume)]
-    return sorted(backups, key=lambda name: (name.began_s, name.number), reverse=True)
+    latest_s: dict[str, float] = {}
+    ranks = {}
+    for name in sorted(backups, key=lambda name: (name.number, name.began_s), reverse=True):
+        latest_s[name.owner] = min(name.began_s, latest_s.get(name.owner, math.inf))
+        ranks[name.text] = latest_s[name.owner] if name.owner else name.began_s, name.number, name.began_s
+    return sorted(backups, key=lambda name: ranks[name.text], reverse=True)
 
 
 def list_candidates(stored: Iterable[StoredBackup], dump: str) -> list[StoredBackup]:
@@ -118,9 +128,22 @@ def expired(newest_first: list[BackupName], keep: Retention, now_s: float) -> li
     cannot take its place.
     """
     newest = {(name.line, name.dump): name for name in reversed(newest_first)}
+    times_s = _correct_times(newest_first, now_s)
     return [
         name
-        for place, name in enumerate(newest_first)
+        for place, (name, began_s) in enumerate(zip(newest_first, times_s, strict=True))
         if name is not newest[name.line, name.dump]
-        and ((keep.count is not None and place >= keep.count) or now_s - name.began_s > keep.age_s)
+        and ((keep.count is not None and place >= keep.count) or (place >= LEAST_KEPT and now_s - began_s > keep.age_s))
     ]
+
+
+def _correct_times(newest_first: list[BackupName], now_s: float) -> list[float]:
+    """Return for each backup the latest time at which it can have begun, in Unix seconds.
+
+    A time in the future gives way to that of the next backup, and no backup is older than the one before it.
+    """
+    times_s, next_s = [], now_s
+    for name in newest_first:
+        next_s = name.began_s if name.began_s <= now_s else next_s
+        times_s.append(next_s)
+    return list(accumulate(reversed(times_s), max))[::-1]

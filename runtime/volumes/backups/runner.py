@@ -1,4 +1,4 @@
-"""Runs the scheduled backups that the cluster has assigned to this node, and reports their results.
+"""Runs the backups and verifications that the cluster has assigned to this node, and reports their results.
 
 The cluster's state says which backups are running. After a restart, the daemon starts them again from the beginning. If
 the cluster gives up a backup, the daemon cancels it.
@@ -6,29 +6,25 @@ the cluster gives up a backup, the daemon cancels it.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import partial
 
 import structlog
 import trio
 
-from consensus.commands import EndBackup
+from consensus.commands import EndBackup, EndVerification
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.supervision.containment import contain
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.dumps import StderrTail
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
-
-Key = tuple[str, int]
-"""The name of a schedule, and the number of the backup."""
-Runs = dict[Key, tuple[BackupSchedule, BackupRun]]
 
 
 class BackupRunner:
@@ -54,16 +50,32 @@ class BackupRunner:
             workers = Workers(nursery)
             while True:
                 schedules = self._fsm.state.backup_schedules
-                runs = self._own_runs(schedules.values())
-                workers.update({key: (f"backup schedule {key[0]}", partial(self._back_up, *runs[key])) for key in runs})
+                workers.update(self._plan(schedules.values()))
                 await self._fsm.wait_for_change(backup_schedules=schedules)
 
-    def _own_runs(self, schedules: Iterable[BackupSchedule]) -> Runs:
-        runs: Runs = {}
+    def _plan(self, schedules: Iterable[BackupSchedule]) -> dict[Hashable, tuple[str, Work]]:
+        wanted: dict[Hashable, tuple[str, Work]] = {}
         for schedule in schedules:
-            if schedule.running is not None and schedule.running.node_id == self._node_id:
-                runs[schedule.name, schedule.running.number] = schedule, schedule.running
-        return runs
+            for run, work in ((schedule.running, self._back_up), (schedule.verifying, self._verify)):
+                if run is not None and run.node_id == self._node_id:
+                    key = schedule.name, run.number, work.__name__
+                    wanted[key] = f"backup schedule {schedule.name}", partial(work, schedule, run)
+        return wanted
+
+    async def _verify(self, schedule: BackupSchedule, run: BackupRun) -> None:
+        name, spec = schedule.name, schedule.spec
+        end = EndVerification(name, run.number, f"not finished within {spec.timeout}")
+        with trio.move_on_after(spec.timeout_s):
+            try:
+                backup = await self._backups.verify(name)
+                end = EndVerification(name, run.number, stored=backup.name, size_bytes=backup.size_bytes)
+            except (StoreError, VolumeError) as failure:
+                end = EndVerification(name, run.number, str(failure))
+            except Exception as failure:
+                contain(f"backup schedule {name}", failure)
+                end = EndVerification(name, run.number, f"unexpected error: {failure!r}")
+        log.info("backup_verified", schedule=name, stored=end.stored, problem=end.error)
+        await insist(self._proposer, end)
 
     async def _back_up(self, schedule: BackupSchedule, run: BackupRun) -> None:
         # The cluster refuses the result only if the backup has been ended already.
@@ -90,6 +102,7 @@ class BackupRunner:
                     size_bytes=backup.size_bytes,
                     deleted=backup.deleted,
                     warning=backup.warning,
+                    stored_number=backup.stored_number,
                 )
         error = stderr.explain(error)
         log.warning("backup_failed", schedule=name, volume=spec.volume, number=run.number, reason=error)

@@ -252,22 +252,25 @@ class S3Store:
 
             target, session = self._target, Session()
             session.register_component("data_loader", _service_descriptions())
-            client = session.create_client(
-                "s3",
-                region_name=target.region,
-                endpoint_url=target.endpoint,
-                aws_access_key_id=target.access_key_id,
-                aws_secret_access_key=self._secret_key,
-                config=Config(
-                    connect_timeout=CONNECT_TIMEOUT_S,
-                    read_timeout=READ_TIMEOUT_S,
-                    retries={"total_max_attempts": ATTEMPTS, "mode": "standard"},
-                    s3={"addressing_style": self._style},
-                    # Many other stores do not support the newer checksums.
-                    request_checksum_calculation="when_required",
-                    response_checksum_validation="when_required",
-                ),
-            )
+            try:
+                client = session.create_client(
+                    "s3",
+                    region_name=target.region,
+                    endpoint_url=target.endpoint,
+                    aws_access_key_id=target.access_key_id,
+                    aws_secret_access_key=self._secret_key,
+                    config=Config(
+                        connect_timeout=CONNECT_TIMEOUT_S,
+                        read_timeout=READ_TIMEOUT_S,
+                        retries={"total_max_attempts": ATTEMPTS, "mode": "standard"},
+                        s3={"addressing_style": self._style},
+                        # Many other stores do not support the newer checksums.
+                        request_checksum_calculation="when_required",
+                        response_checksum_validation="when_required",
+                    ),
+                )
+            except ValueError as error:
+                raise StoreError(f"the target's endpoint or region cannot be used: {error}") from error
             if self._resolve is not None:
                 pin_addresses(client, self._resolve)
             self._cached_client = client

@@ -1,4 +1,4 @@
-"""Makes, lists and restores the scheduled backups of this node's volumes."""
+"""Makes, lists, verifies and restores the scheduled backups of this node's volumes."""
 
 from __future__ import annotations
 
@@ -10,20 +10,24 @@ from typing import IO, cast
 import structlog
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
+from consensus.log.features import COMPARED_AGES
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
-from consensus.model.namespace import word
+from consensus.model.namespace import short, word
 from consensus.queries.copy_records import records_copies
 from consensus.store.state import State
 from runtime.user_urls import UserUrls
 from runtime.volumes import sealing
+from runtime.volumes.archive import ArchiveError, check_archive
 from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups.dump_format import check_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.names import backup_name, backups_of, expired, owner_mark, parse_name
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import BackupStore, StoreError
-from runtime.volumes.data import VolumeData
+from runtime.volumes.data import ArchivePieces, VolumeData
 from runtime.volumes.results import (
     ArchiveRefused,
     ArrivedData,
@@ -32,6 +36,7 @@ from runtime.volumes.results import (
     DumpFailed,
     StoredBackup,
     VolumeBusy,
+    VolumeError,
 )
 from runtime.volumes.thread_streams import ThreadReader
 
@@ -42,12 +47,13 @@ _HEADER_BYTES = 2048
 
 
 class FinishedBackup(Struct, frozen=True, kw_only=True):
-    """The result of a successful backup. `warning` says why some expired backups were not deleted."""
+    """The result of a successful backup. The fields are those of `EndBackup`."""
 
     stored: str
     size_bytes: int
     deleted: int
     warning: str = ""
+    stored_number: int = 0
 
 
 class VolumeBackups:
@@ -75,10 +81,13 @@ class VolumeBackups:
     async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: StderrTail | None = None) -> FinishedBackup:
         """Make a backup. Only after it has succeeded, delete the expired ones. `stderr` gets that of a dump."""
         spec = schedule.spec
-        source = await self._find_source(spec, stderr or StderrTail())
+        stderr = stderr or StderrTail()
+        source = await self._find_source(spec, stderr)
         store = self._store(spec, await self._expected_bytes(spec))
         passphrase = self._passphrase(spec)
-        owner, line = self._owner(schedule), self._data.line(spec.volume)
+        owner = self._owner(schedule)
+        number = await self._choose_number(store, spec.volume, owner, run)
+        line = self._data.line(spec.volume)
 
         def name_for(run: BackupRun | BackupResult) -> str:
             return backup_name(
@@ -96,7 +105,7 @@ class VolumeBackups:
             parsed = parse_name(text)
             return parsed is not None and "/" not in text and parsed.may_be_of(owner)
 
-        name = name_for(run)
+        name = name_for(replace(run, number=number))
         # If the daemon was killed during this run, or during the last one, remains of that write may exist.
         await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)], is_own)
         async with source() as pieces:
@@ -107,19 +116,76 @@ class VolumeBackups:
             else:
                 sealer = await trio.to_thread.run_sync(sealing.Sealer, passphrase)
                 size_bytes = await store.write(name, _SealedPieces(pieces, sealer))
-        deleted, warning = 0, ""
+        warnings = [*stderr.warnings, pieces.warning if isinstance(pieces, ArchivePieces) else ""]
+        deleted = 0
         try:
             known = backups_of(spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)])
             # The cluster's time, as in the names: by this node's clock, if it is wrong, all old backups may be expired.
             for old in expired(known, spec.keep, run.started_at_s):
-                # Backups of a time when the clock was ahead look newer than this one.
+                # Backups without a mark from a time when the clock was ahead look newer than this one.
                 if old.text != name:
                     await store.remove(old.text)
                     deleted += 1
         except StoreError as error:
-            warning = f"not all expired backups were deleted: {error}"
+            warnings.append(f"not all expired backups were deleted: {error}")
             log.warning("old_backups_not_deleted", schedule=schedule.name, reason=str(error))
-        return FinishedBackup(stored=name, size_bytes=size_bytes, deleted=deleted, warning=warning)
+        return FinishedBackup(
+            stored=name,
+            size_bytes=size_bytes,
+            deleted=deleted,
+            warning="; ".join(filter(None, warnings)),
+            stored_number=number if number != run.number and self._state().feature_level >= COMPARED_AGES else 0,
+        )
+
+    async def _choose_number(self, store: BackupStore, volume: str, owner: str, run: BackupRun) -> int:
+        """Return the number in the new backup's name, which is above all that the schedule has stored.
+
+        A higher one than the cluster knows of means that its state went back, and with it this node's disk. The volume
+        then begins a new line, so that backups of its older data never take the place of the last with the newer.
+        """
+        try:
+            names = backups_of(volume, [stored.name for stored in await store.stored()])
+        except StoreError:
+            return run.number  # A key may allow only writes. The pruning reports the error.
+        last = next((name for name in names if owner and name.owner == owner), None)
+        if last is None or last.number < run.number:
+            return run.number
+        if last.began_s == int(run.started_at_s):
+            return last.number  # This run has stored it before the daemon was killed.
+        if self._state().feature_level >= COMPARED_AGES:
+            evidence = f"the cluster has no record of backup {last.text}, which may have newer data of {short(volume)}"
+            await self._data.report_reversion(volume, evidence)
+        return last.number + 1
+
+    async def verify(self, schedule: str) -> StoredBackup:
+        """Read the newest backup to its end, decrypt it, and check its checksum and its structure."""
+        while True:
+            known = self._state().backup_schedules.get(schedule)
+            stored = await self.stored(schedule)
+            good = None if known is None else known.last_good
+            try:
+                if good is not None and all(each.name != good.stored for each in stored):
+                    raise BackupMissing(f"{good.stored}, which node {good.node_id} has stored, is not in the target")
+                if not stored:
+                    raise BackupMissing("the target has no backup")
+                await self._check(schedule, stored[0].name)
+            except VolumeError:
+                # A new backup may have taken its place meanwhile.
+                if (await self.stored(schedule))[:1] == stored[:1] and self._state().backup_schedules[
+                    schedule
+                ] == known:
+                    raise
+            else:
+                return stored[0]
+
+    async def _check(self, schedule: str, name: str) -> None:
+        parsed = parse_name(name)
+        check = check_dump if parsed is not None and parsed.dump else check_archive
+        try:
+            async with self.read(schedule, name) as pieces:
+                await trio.to_thread.run_sync(check, cast(IO[bytes], ThreadReader(pieces)))
+        except (ArchiveError, ArchiveRefused) as error:
+            raise ArchiveRefused(f"{name} is damaged: {error}") from error
 
     async def _find_source(
         self, spec: BackupSpec, stderr: StderrTail

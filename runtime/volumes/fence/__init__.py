@@ -6,6 +6,8 @@ wherever it stops: start a timer in the kernel, ask the leader, and let the pack
 plan       pure: which volumes a network needs a lease on, and what a grant allows
 networks   the steps of a renewal, and what is known of each fence; does nothing but through `interface`
 keeper     renews the leases, reports to the cluster, and holds starts back
+grants     who answers a renewal: the leader, else the mirrors, else an admin's `override`
+promises   a mirror's side of that
 interface  what is needed from the kernel
 kernel     implements it with nftables in the containers' own network namespaces; `rules` encodes them
 """

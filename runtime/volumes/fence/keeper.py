@@ -14,7 +14,7 @@ from consensus.commands import ExtendLease, ReportFence
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import HOLDER
 from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, VolumeGroup
-from consensus.queries.volume_groups import explain_unfenceable, find_group
+from consensus.queries.volume_groups import explain_unfenceable, find_group, merge_policies
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -24,16 +24,16 @@ from runtime.engine.errors import EngineError
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.supervision.restarts import keep_running
 from runtime.tasks.fences import Fences
+from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.interface import FenceError, Kernel
 from runtime.volumes.fence.networks import Networks
 from runtime.volumes.fence.plan import FencePlan, check_runtime, expects_fence
-from runtime.volumes.mirrors.services import LeaseRequest
-from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
 _RETRY_S = 0.2
-_ASK_TIMEOUT_S = 3.0
+_LAG_AT_STOP_S = 15.0
+"""What a long lease leaves of `max_loss`, for the lag at the daemon's stop and for an election."""
 _LIST_TIMEOUT_S = 10.0
 _EXTEND_TIMEOUT_S = 5.0
 _CHECK_AGAIN_S = 60.0
@@ -58,7 +58,6 @@ class FenceKeeper(Fences):
     """Keeps the fences of one node. It does nothing on a node without volumes in its pool.
 
     Args:
-        ask: sends a request for leases to the leader, and raises VolumeError.
         caught_up: returns once the replica has caught up with a leader since the daemon's start.
         obstacle: why this node's engine allows no fences; "" if it does.
     """
@@ -72,7 +71,7 @@ class FenceKeeper(Fences):
         proposer: Proposer,
         engine: Engine,
         kernel: Kernel,
-        ask: Callable[[LeaseRequest], Awaitable[Mapping[str, float]]],
+        grants: Grants,
         caught_up: Callable[[], Awaitable[None]],
         obstacle: str = "",
     ) -> None:
@@ -82,7 +81,7 @@ class FenceKeeper(Fences):
         self._proposer = proposer
         self._engine = engine
         self._kernel = kernel
-        self._ask = ask
+        self._grants = grants
         self._caught_up = caught_up
         self._obstacle = obstacle
         self._check_at_s = float("inf") if obstacle else float("-inf")
@@ -139,18 +138,13 @@ class FenceKeeper(Fences):
             await trio.sleep_until(began_at_s + (RENEW_S if is_answered else _RETRY_S))
 
     async def _renew(self) -> bool:
-        """Renew all leases once, and return whether the leader has answered."""
+        """Renew all leases once, and return whether anybody has answered."""
         self._show()
-        grants = None
         async with self._changing:
             renewal = await trio.to_thread.run_sync(self._networks.begin, self._length_s, trio.current_time())
             needed = {name for network in self._networks.by_number.values() for name in network.needed}
             copies = {name: volume for name, volume in self._make_plan().copies.items() if name in needed}
-            with trio.move_on_after(_ASK_TIMEOUT_S):
-                try:
-                    grants = await self._ask(LeaseRequest(self._node_id, copies)) if copies else {}
-                except VolumeError as error:
-                    log.debug("lease_not_renewed", reason=str(error))
+            grants = await self._grants.get(self._make_plan(), copies, renewal.length_s) if copies else {}
             armed = self._make_plan().armed
             await trio.to_thread.run_sync(self._networks.finish, renewal, grants or {}, armed, trio.current_time())
         self._show()
@@ -160,7 +154,7 @@ class FenceKeeper(Fences):
         now_s, before = trio.current_time(), self._closed
         self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_closed(now_s)}
         for task_id in sorted(self._closed - before):
-            log.warning("replica_fenced", task=task_id, reason="the leader has not renewed the lease on its volumes")
+            log.warning("replica_fenced", task=task_id, reason="nobody has renewed the lease on its volumes")
         # An old writer's fence ends with its containers, which must not read as if it had opened.
         for task_id in sorted((before - self._closed) & {each.task_id for each in self._networks.by_number.values()}):
             log.info("replica_no_longer_fenced", task=task_id)
@@ -174,8 +168,13 @@ class FenceKeeper(Fences):
         return any(each.is_closed(now_s) or each.reopened_at_s + _SETTLE_S >= since_s for each in networks)
 
     async def extend(self, length_s: float) -> None:
-        """Get leases of `length_s`, because the daemon is about to restart. The next daemon shortens them."""
-        length_s = min(length_s, LONGEST_LEASE_S)
+        """Get leases of `length_s`, because the daemon is about to restart. The next daemon shortens them.
+
+        Nothing is copied without a daemon. So they end in time for a copy to take over within `max_loss`.
+        """
+        state = self._fsm.state
+        losses_s = (merge_policies(state, group.volumes).max_loss_s for group in self._make_plan().groups)
+        length_s = min(length_s, LONGEST_LEASE_S, *(loss_s - _LAG_AT_STOP_S for loss_s in losses_s))
         if not self._networks.by_number or length_s <= LEASE_S:
             return
         self._is_stopping, reason = True, "the leader did not grant it in time"

@@ -8,6 +8,7 @@ On a group's writer:
 
 writer     runs the group's links and its handover
 rounds     takes the group's rounds, and deletes the snapshots that no mirror needs
+lineage    pure: the names of snapshots, which show that the writer's disk went back
 instants   snapshots of several volumes at one instant; `freezer` pauses containers if that keeps failing
 sender     the link that sends rounds to one mirror
 handover   the writer's steps of a planned move

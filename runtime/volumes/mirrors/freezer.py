@@ -1,6 +1,6 @@
 """Freezes containers for a moment, by their cgroups.
 
-A shell does it, and thaws them when its input ends or after LONGEST_S. So a daemon that is killed or stopped meanwhile
+A shell does it, and thaws them when its input ends or after a limit. So a daemon that is killed or stopped meanwhile
 leaves nothing frozen.
 """
 
@@ -56,13 +56,13 @@ def _find_switch(container: ContainerState) -> Path | None:
 
 
 @asynccontextmanager
-async def freeze(switches: Sequence[Path]) -> AsyncIterator[None]:
-    """Keep cgroups frozen during the block, but at most for LONGEST_S. Raises OSError."""
+async def freeze(switches: Sequence[Path], longest_s: float = LONGEST_S) -> AsyncIterator[None]:
+    """Keep cgroups frozen during the block, but at most for `longest_s`. Raises OSError."""
     if not switches:
         yield
         return
     shell = await trio.lowlevel.open_process(
-        ["sh", "-c", _SCRIPT, "freeze", str(LONGEST_S), *map(str, switches)],
+        ["sh", "-c", _SCRIPT, "freeze", str(longest_s), *map(str, switches)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,

@@ -136,6 +136,8 @@ class HandoverSteps:
         async def lose_patience() -> None:
             # Only a further failure counts: after an earlier one, a large copy may be well on its way.
             while not link.problem or link.failed_s < max(began_s, link.failing_s) + patience_s:
+                if link.needs_person and link.failed_s >= began_s:
+                    return
                 silent_s = max(began_s, link.heard_at_s) + patience_s
                 if trio.current_time() >= silent_s:
                     return

@@ -8,7 +8,6 @@ later one. The functions block, and raise OSError.
 from __future__ import annotations
 
 import os
-import secrets
 import threading
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -29,7 +28,7 @@ class Source(Struct, frozen=True):
 
 
 class Snapshot(Struct, frozen=True):
-    """A read-only snapshot. Its name is random, and the same on all nodes that receive it."""
+    """A read-only snapshot. Its name is unique, and the same on all nodes that receive it."""
 
     path: Path
     info: btrfs.SubvolumeInfo
@@ -48,24 +47,27 @@ def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
     return (info.uuid, info.ctransid) == (snapshot.info.parent_uuid, snapshot.info.ctransid)
 
 
-def try_instant(sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot]) -> dict[str, Snapshot] | None:
+def try_instant(
+    sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot], names: Mapping[str, str]
+) -> dict[str, Snapshot] | None:
     """Return a snapshot of each source, all of one instant; None if writes came in between, so try again.
 
     Args:
         unchanged: earlier snapshots that are used if their sources still match them. The caller must have synced the
             file system, or writes that are only in memory would be missed.
+        names: by key, those for the new snapshots.
 
     Raises:
         NestedSubvolume: a snapshot would lack files.
     """
-    name = secrets.token_hex(8)
     wanted = {key: source for key, source in sources.items() if key not in unchanged}
+    paths = {key: source.folder / names[key] for key, source in wanted.items()}
     is_kept = False
     try:
         for source in wanted.values():
             _refuse_nested(source.subvolume)
-        _snapshot_together(list(wanted.values()), name)
-        taken = {key: Snapshot(each.folder / name, btrfs.read_info(each.folder / name)) for key, each in wanted.items()}
+        _snapshot_together([(wanted[key].subvolume, path) for key, path in paths.items()])
+        taken = {key: Snapshot(path, btrfs.read_info(path)) for key, path in paths.items()}
         for source in wanted.values():
             # Again, since one may have been created meanwhile.
             _refuse_nested(source.subvolume)
@@ -78,29 +80,30 @@ def try_instant(sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot]
         return snapshots if is_kept else None
     finally:
         if not is_kept:
-            for source in wanted.values():
-                if (source.folder / name).exists():
-                    btrfs.delete_subvolume(source.folder / name)
+            for path in paths.values():
+                if path.exists():
+                    btrfs.delete_subvolume(path)
 
 
-def _snapshot_together(sources: list[Source], name: str) -> None:
-    if len(sources) < 2:
-        for source in sources:
-            btrfs.snapshot(source.subvolume, source.folder / name, read_only=True)
+def _snapshot_together(pairs: list[tuple[Path, Path]]) -> None:
+    """`pairs`: each subvolume with the path of its snapshot."""
+    if len(pairs) < 2:
+        for subvolume, path in pairs:
+            btrfs.snapshot(subvolume, path, read_only=True)
         return
     go = threading.Event()
 
-    def take(source: Source) -> None:
+    def take(subvolume: Path, path: Path) -> None:
         go.wait()
-        btrfs.snapshot(source.subvolume, source.folder / name, read_only=True)
+        btrfs.snapshot(subvolume, path, read_only=True)
 
-    with ThreadPoolExecutor(len(sources), thread_name_prefix="snapshot") as threads:
+    with ThreadPoolExecutor(len(pairs), thread_name_prefix="snapshot") as threads:
         try:
-            futures = [threads.submit(take, source) for source in sources]
+            futures = [threads.submit(take, *pair) for pair in pairs]
             # Each snapshot begins a commit at once, so they rarely share one by luck. But while an earlier commit
             # is being written, all of them gather in the next. The new time makes sure that there is one to write.
-            os.utime(sources[0].folder)
-            btrfs.call(sources[0].folder, btrfs.READ, _START_SYNC, bytes(8))
+            os.utime(pairs[0][1].parent)
+            btrfs.call(pairs[0][1].parent, btrfs.READ, _START_SYNC, bytes(8))
         finally:
             go.set()
     for future in futures:

@@ -16,12 +16,13 @@ from runtime.peers.nodes import Nodes
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
 from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
 from runtime.volumes.mirrors.promotion import Promoter
 from runtime.volumes.mirrors.receiver import Receiver
 from runtime.volumes.mirrors.sender import PERIOD_S, Link
-from runtime.volumes.mirrors.services import MIRROR_STATUS, PREPARE
+from runtime.volumes.mirrors.services import KEEP_ROUND
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.wire import SERVICE
@@ -70,14 +71,22 @@ class NodeMirrors:
         self._has_groups = trio.Event()
         promoter = Promoter(store, provider, cleaner)
         self._cleaner = MirrorCleaner(node_id, provider.state, proposer, store, promoter)
-        nodes.serve(MIRROR_STATUS, promoter.report)
-        nodes.serve(PREPARE, promoter.prepare)
+        self._promises = Promises(nodes, provider.state, report=promoter.report, prepare=promoter.prepare)
+        nodes.serve(KEEP_ROUND, promoter.keep_round)
         nodes.serve(PULL_IMAGES, self._images.pull)
         nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store).serve)
 
     def list_links(self) -> list[tuple[VolumeGroup, Link]]:
         """Return the links of the groups that this node writes."""
         return [(writer.group, link) for writer in self._writers.values() for link in writer.links.values()]
+
+    def measure_lags(self) -> dict[str, dict[str, float]]:
+        """Return `LeaseRequest.lags`."""
+        now_s, lags = trio.current_time(), dict[str, dict[str, float]]()
+        for group, link in self.list_links():
+            if link.delivered is not None:
+                lags.setdefault(group.id, {})[link.node_id] = now_s - link.delivered.at_s
+        return lags
 
     async def wait_for_groups(self) -> None:
         """Return once this node writes a group."""
@@ -94,6 +103,7 @@ class NodeMirrors:
         """Run until cancelled."""
         # A replica that is behind may show this node as the writer of a group that it has since received.
         await self._caught_up()
+        self._promises.begin()
         changed, seen = trio.Event(), _select_tables(self._fsm.state)
 
         def note_entry(_: object) -> None:

@@ -5,17 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import structlog
 import trio
 
-from consensus.model.copy_record import unique_name
+from consensus.commands import ReportCopies, ReportReversion
+from consensus.log.features import COMPARED_AGES
+from consensus.model.copy_record import FoundCopy, copy_id, unique_name
+from consensus.model.namespace import short
 from runtime.engine.errors import EngineError
 from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.mirrors.services import MirrorStatus, PrepareRequest
+from runtime.volumes.mirrors.services import KeepRequest, MirrorStatus, PrepareRequest
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
+
+log = structlog.get_logger()
 
 
 class Promoter:
@@ -53,6 +59,33 @@ class Promoter:
         attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"
         with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
             return {held.volume: await self.create_volume(key, held, attempt) for key, held in rounds.items()}
+
+    async def keep_round(self, request: KeepRequest) -> None:
+        """Handle KEEP_ROUND. All volumes of the group are kept, since they belong together."""
+        await self._open()
+        provider = self._provider
+        state = provider.state()
+        group = state.volume_groups.get(request.group)
+        if group is None or group.writer != request.writer:
+            raise VolumeBusy(f"node {request.writer} is not known as the writer of these volumes")
+        rounds = {key: held for key in group.keys.values() if (held := self._store.get_round(key)) is not None}
+        is_known = state.feature_level >= COMPARED_AGES
+        with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
+            found = [
+                FoundCopy(
+                    volume=held.volume,
+                    namespace=group.namespace,
+                    engine_name=await self.create_volume(key, held, "newer than its writer"),
+                    reason="newer" if is_known else "unknown",
+                )
+                for key, held in rounds.items()
+            ]
+        if any(copy_id(copy.engine_name) not in state.kept_copies for copy in found):
+            log.warning("newer_copy_kept", volumes=group.volumes, writer=request.writer)
+            if is_known:
+                evidence = f"node {provider.node_id} has newer data of volume {short(group.volumes[0])}"
+                await provider.record(group.volumes[0], ReportReversion(request.writer, evidence))
+            await provider.record(group.volumes[0], ReportCopies(provider.node_id, found=tuple(found)))
 
     async def create_volume(self, key: str, held: HeldRound, occasion: str) -> str:
         """Create an engine's volume from a round, and return its name. The same arguments get the same volume.

@@ -6,14 +6,16 @@ Rounds are taken when a link asks for one, so a mirror that is dead or busy caus
 from __future__ import annotations
 
 import hashlib
-import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import structlog
 import trio
 from msgspec import Struct
 
+from consensus import clock
+from runtime.volumes.mirrors import lineage
 from runtime.volumes.mirrors.freezer import freeze
 from runtime.volumes.mirrors.instants import Snapshot, Source, is_unchanged, try_instant
 from runtime.volumes.mirrors.stamps import Stamp
@@ -80,6 +82,10 @@ class Rounds:
         self._pins: dict[str, set[str]] = {}
         """By mirror, the snapshots that it has last received, and those on their way to it."""
         self._on_mirror: dict[str, Mapping[str, Sequence[str]]] = {}
+        self._engine_names = {key: path.parent.name for key, path in subvolumes.items()}
+        self._run, self._number = lineage.mint_run(), 0
+        self._taken: dict[str, dict[str, int]] = {}
+        """By key, the runs of `lineage`. The disk has them as of the start, and the newest snapshot says the rest."""
 
     async def open(self) -> None:
         """Find the snapshots of earlier runs and epochs, unless that was done."""
@@ -87,7 +93,13 @@ class Rounds:
             if not self._held:
                 await self._store.open()
                 await self._store.drop_rounds(self._sources)
-                self._held = {key: await self._store.list_whole(key) for key in self._sources}
+                held = {key: await self._store.list_whole(key) for key in self._sources}
+                for key, names in held.items():
+                    stored = await self._store.read_taken(key)
+                    self._taken[key] = lineage.note_taken(stored, names)
+                    if self._taken[key] != stored:
+                        await self._store.write_taken(key, self._taken[key])
+                self._held = held
                 # A mirror that is away has an old one, and the others one of the last two.
                 self._inherited = {
                     name for names in self._held.values() for name in (*names[: MOST_INHERITED - 2], *names[-2:])
@@ -97,6 +109,15 @@ class Rounds:
         """Note the snapshots that a mirror has by key, oldest first, while nothing is on its way to it."""
         self._on_mirror[node_id] = held
         self._pins[node_id] = {name for key in self._sources if (name := self.find_parent(node_id, key))}
+
+    def find_forgotten(self, node_id: str) -> dict[str, str]:
+        """Return by key the mirror's newest snapshot, if this writer has taken it and its disk has lost it since."""
+        newest = {key: names[-1] for key, names in self._on_mirror[node_id].items() if names and key in self._sources}
+        return {
+            key: name
+            for key, name in newest.items()
+            if lineage.is_forgotten(self._taken[key], self._engine_names[key], name)
+        }
 
     def has_snapshot(self, node_id: str, key: str, name: str) -> bool:
         return name in self._on_mirror[node_id].get(key, ())
@@ -169,6 +190,10 @@ class Rounds:
                 return
             log.warning("copy_base_dropped", node=node_id, reason="the storage pool is nearly full")
             self.note_held(node_id, {})
+            for key, taken in self._taken.items():
+                # The newest snapshot may go. If the pool is too full even for this, the mirror gets a kept copy later.
+                with suppress(OSError):
+                    await self._store.write_taken(key, taken)
             if self._newest is not None and not any(self._newest.names <= pins for pins in self._pins.values()):
                 self._newest = None
             await self._prune()
@@ -197,10 +222,14 @@ class Rounds:
         if not self._are_all_changing:
             at_s = await self._store.sync(not_before_s)
             unchanged = await self._store.run_blocking(self._select_unchanged, earlier)
-        data_at_s = time.time() - (trio.current_time() - at_s)
+        data_at_s = clock.now_s() - (trio.current_time() - at_s)
         snapshots: Mapping[str, Snapshot] | None = unchanged
         if len(unchanged) < len(self._sources):
-            snapshots = await self._store.run_blocking(try_instant, self._sources, unchanged)
+            self._number += 1
+            new_names = {
+                key: lineage.name_snapshot(name, self._run, self._number) for key, name in self._engine_names.items()
+            }
+            snapshots = await self._store.run_blocking(try_instant, self._sources, unchanged, new_names)
         if snapshots is None:
             return None
         self._needs_pruning |= any(_is_repetition(snapshots[key], earlier[key]) for key in earlier.keys() - unchanged)
@@ -208,6 +237,7 @@ class Rounds:
         self._are_all_changing = len(changed) == len(self._sources)
         for key, new in changed.items():
             self._held[key].append(new.path.name)
+            self._taken[key] = lineage.note_taken(self._taken[key], [new.path.name])
         snapshots = {**earlier, **changed}
         names = " ".join(snapshots[key].path.name for key in sorted(snapshots))
         round_id = hashlib.sha256(names.encode()).hexdigest()[:16]

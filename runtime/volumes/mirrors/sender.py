@@ -14,12 +14,14 @@ from runtime.backoff import Backoff
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
 from runtime.peers.nodes import Nodes
-from runtime.volumes.mirrors.instants import Snapshot
+from runtime.volumes.mirrors.instants import NestedSubvolume, Snapshot
 from runtime.volumes.mirrors.programs import ProgramFailed, start_send
 from runtime.volumes.mirrors.rounds import Round, Rounds
+from runtime.volumes.mirrors.services import KEEP_ROUND, KeepRequest
 from runtime.volumes.mirrors.stamps import Stamp
 from runtime.volumes.mirrors.wire import IDLE_S, SERVICE, Follow, Offer, Part, Reply, SliceEnd, Wire
 from runtime.volumes.pool.pool import PoolUnavailable
+from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
@@ -61,6 +63,7 @@ class Link:
         delivered: the last round; None before the first of this link.
         is_current: whether the mirror has a round of this epoch; None until it has said so.
         problem: why the last attempt failed; "" once a round has arrived.
+        needs_person: whether that problem lasts until somebody changes the volume.
         failing_s, failed_s: the first and the last failure since a round arrived.
         heard_at_s: when the mirror last answered, or else the link began.
     """
@@ -70,6 +73,7 @@ class Link:
         self.delivered: Delivery | None = None
         self.is_current: bool | None = None
         self.problem = ""
+        self.needs_person = False
         self.began_s = self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
         self._logged_at_s = -math.inf
         self._nodes = nodes
@@ -106,7 +110,7 @@ class Link:
                 await self._attempt()
             except (OSError, PoolUnavailable) as error:
                 self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
-                self._note_failure(f"on node {self._nodes.node_id}: {error}")
+                self._note_failure(f"on node {self._nodes.node_id}: {error}", isinstance(error, NestedSubvolume))
             if self.delivered is not before:
                 pauses.reset()
             wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _LONGEST_PAUSE_AFTER_DATA_S)
@@ -121,6 +125,8 @@ class Link:
         except _MirrorFailed as error:
             self._bad_streams += error.blames_stream
             self._note_failure(f"on node {self.node_id}: {error}")
+        except VolumeError as error:
+            self._note_failure(f"node {self.node_id} has newer data than the writer, and cannot keep it aside: {error}")
         except trio.TooSlowError:
             self._note_failure(f"node {self.node_id} takes no data")
         except (PeerError, FrameError) as error:
@@ -128,19 +134,21 @@ class Link:
         if self.failed_s - self.failing_s >= AWAY_S:
             await self._rounds.give_way(self.node_id)
 
-    def _note_failure(self, problem: str) -> None:
+    def _note_failure(self, problem: str, needs_person: bool = False) -> None:
         self.failed_s = now_s = trio.current_time()
         if not self.problem:
             self.failing_s = now_s
         if not self.problem or (problem != self.problem and now_s >= self._logged_at_s + _LOG_AGAIN_S):
             log.warning("copy_delayed", volumes=sorted(self._follow.keys), node=self.node_id, reason=problem)
             self._logged_at_s = now_s
-        self.problem = problem
+        self.problem, self.needs_person = problem, needs_person
         self._notify()
 
     async def _send_rounds(self, wire: Wire) -> NoReturn:
         self._stamps.clear()
         self._note_holdings(await self._read_reply(wire, IDLE_S))
+        if self._rounds.find_forgotten(self.node_id):
+            await self._nodes.call(self.node_id, KEEP_ROUND, KeepRequest(self._follow.group, self._nodes.node_id))
         self._notify()
         while True:
             self._hurry = trio.Event()
@@ -169,7 +177,7 @@ class Link:
         self.delivered = Delivery(
             round=taken.id, at_s=taken.at_s, duration_s=duration_s, size_bytes=self._sent_bytes, is_full=is_full
         )
-        self.problem, self._bad_streams, self._sent_bytes = "", 0, 0
+        self.problem, self.needs_person, self._bad_streams, self._sent_bytes = "", False, 0, 0
         self._notify()
 
     def _make_offer(self, taken: Round) -> Offer:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from runtime.peers.nodes import Service
+from runtime.peers.nodes import NOTHING, Service
 from runtime.volumes.gateway import VOLUME_ERRORS
 
 
@@ -16,12 +16,14 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         epoch: the group's epoch in which the round was sent, or last confirmed as unchanged.
         data_at_s: up to which time it has the writer's data, in Unix seconds by the writer's clock.
         age_s: how long ago that was, at most, by the mirror's clock.
+        promised_s: for how much longer the writer may serve on this node's word; negative if that time has passed.
     """
 
     round: str
     epoch: int
     data_at_s: float
     age_s: float
+    promised_s: float | None = None
 
 
 class PrepareRequest(Struct, frozen=True, kw_only=True):
@@ -29,24 +31,50 @@ class PrepareRequest(Struct, frozen=True, kw_only=True):
 
     Attributes:
         rounds: by volume, the round to use. The request is refused if the mirror no longer has it.
+        failover: the id of the failover that the copies are for; 0 for a handover.
     """
 
     group: str
     epoch: int
     rounds: dict[str, str]
+    failover: int = 0
+
+
+class KeepRequest(Struct, frozen=True):
+    """Asks a mirror to make kept copies of its round of `group`, because that is newer than the data on `writer`."""
+
+    group: str
+    writer: str
 
 
 class LeaseRequest(Struct, frozen=True):
-    """`copies`: by engine name, the volume that containers of the node mount there."""
+    """Asks the leader for leases.
+
+    Attributes:
+        copies: by engine name, the volume that containers of the node mount there.
+        lags: by group and mirror, the seconds by which the mirror is behind at most, as far as that is known.
+    """
 
     node_id: str
     copies: dict[str, str]
+    lags: dict[str, dict[str, float]] = {}
+
+
+class PromiseRequest(Struct, frozen=True):
+    """Asks a mirror not to be promoted for the length of a lease. `epochs`: by id, the groups that `node_id` writes."""
+
+    node_id: str
+    epochs: dict[str, int]
 
 
 MIRROR_STATUS = Service("volume.mirror_status", list[str], dict[str, MirrorStatus], 2.0, VOLUME_ERRORS)
 """Takes keys (`VolumeGroup.keys`), and answers by key. Those without a complete round are left out."""
 PREPARE = Service("volume.prepare", PrepareRequest, dict[str, str], 30.0, VOLUME_ERRORS)
 """Answers with the engine's names of the new copies, by volume. The same request gets the same copies."""
+KEEP_ROUND = Service("volume.keep_round", KeepRequest, NOTHING, 60.0, VOLUME_ERRORS)
+"""Answers once the cluster has the copies. Older versions lack it, and so get no round that would replace theirs."""
 LEASE = Service("volume.lease", LeaseRequest, dict[str, float], 2.0, VOLUME_ERRORS)
 """Asked of the leader. By engine name, the seconds for which containers may serve with it, counted from before the
 request. Copies that get no lease are left out. A node that does not lead raises VolumeUnreachable."""
+PROMISE = Service("volume.promise", PromiseRequest, list[str], 2.0, VOLUME_ERRORS)
+"""Asked of mirrors while no leader answers. Answers with the ids of the groups that the promise is for."""

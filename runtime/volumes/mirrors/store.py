@@ -1,6 +1,7 @@
 """This node's snapshots for rounds, and its record of the received ones.
 
     <pool>/mirrors/KEY/NAME    a snapshot of the volume with that key: taken here, or received
+    <pool>/mirrors/.taken-KEY  on a writer, what `lineage` remembers of the snapshots that were taken here
     <pool>/mirrors/.record     the received snapshots that are complete and durable, and the round of each volume
 
 Only the record tells that a received snapshot is whole: `btrfs receive` marks it as complete before its data is on the
@@ -102,6 +103,23 @@ class MirrorStore:
     def get_round(self, key: str) -> HeldRound | None:
         return self.received.get(key, Received()).round
 
+    async def read_taken(self, key: str) -> dict[str, int]:
+        try:
+            text = await self.run_blocking(self._locate_taken(key).read_bytes)
+            return msgspec.json.decode(text, type=dict[str, int])
+        except FileNotFoundError:
+            return {}
+        except msgspec.DecodeError as error:
+            raise OSError(
+                errno.EBADMSG, f"the record of rounds is damaged: {error}", str(self._locate_taken(key))
+            ) from error
+
+    async def write_taken(self, key: str, taken: Mapping[str, int]) -> None:
+        await self.run_blocking(durable.write, self._locate_taken(key), msgspec.json.encode(taken))
+
+    def _locate_taken(self, key: str) -> Path:
+        return self.get_folder(f".taken-{key}")
+
     async def list_keys(self) -> list[str]:
         """Return the keys that have a directory."""
         names = await self.run_blocking(os.listdir, self.get_folder(""))
@@ -191,6 +209,7 @@ class MirrorStore:
             # PREPARE must not begin while the record is written.
             self.received = {**self.received, key: Received()}
             await self._write({key: None})
+        await self.run_blocking(self._locate_taken(key).unlink, True)
         await self.run_blocking(_remove_folder, folder)
         return True
 

@@ -23,7 +23,7 @@ from consensus.durable import sync_directory
 from runtime import trees
 from runtime.node import disks
 from runtime.node.disks import Disk
-from runtime.volumes.pool import btrfs, image, place, quotas, support
+from runtime.volumes.pool import balance, btrfs, image, place, quotas, support
 from runtime.volumes.pool.growth import SMALLEST_BYTES, Growth
 from runtime.volumes.pool.support import Support
 
@@ -68,6 +68,7 @@ class StoragePool:
         self._failure = ""
         self._retry_at_s = float("-inf")
         self._needed = trio.Event()
+        self._cramped = trio.Event()
 
     @property
     def is_open(self) -> bool:
@@ -80,6 +81,11 @@ class StoragePool:
     def exists(self) -> bool:
         """Whether the pool was ever created, so that it may hold data."""
         return place.may_have_data(self.directory)
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the pool may hold data, and did not mount or was read-only at the last look."""
+        return bool(self._failure) and (self._device is not None or self.exists)
 
     def get_subvolume(self, engine_name: str) -> Path:
         """Return where the data of a pooled volume is, without a look at the disk."""
@@ -144,6 +150,7 @@ class StoragePool:
             await self._needed.wait()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_quotas)
+            nursery.start_soon(self._keep_balance)
             await self._keep_room()
 
     async def _keep_room(self) -> None:
@@ -168,6 +175,18 @@ class StoragePool:
                     log.warning("pool_not_grown", reason=str(error))
                 last_error = str(error)
             await trio.sleep(CHECK_S / 10 if trio.current_time() < hurry_until_s else CHECK_S)
+
+    async def _keep_balance(self) -> None:
+        while True:
+            await self._cramped.wait()
+            try:
+                await balance.compact(self.root)
+            except OSError as error:
+                log.warning("pool_not_balanced", reason=str(error))
+            else:
+                log.info("pool_balanced")
+            await trio.sleep(_UPKEEP_S)
+            self._cramped = trio.Event()
 
     async def _keep_quotas(self) -> None:
         while True:
@@ -207,7 +226,7 @@ class StoragePool:
         # Tasks of the process engine reach their volumes by this path, perhaps as another user.
         self.directory.mkdir(mode=0o700 if self._docker_host else 0o711, parents=True, exist_ok=True)
         self.root.mkdir(exist_ok=True)
-        if not self.file.exists() and not btrfs.is_btrfs(self.root):
+        if not self.file.exists() and support.needs_file(self.root):
             self._create_file()
         if self.file.exists() and not os.path.ismount(self.root):
             image.mount(self.file, self.root)
@@ -261,6 +280,8 @@ class StoragePool:
                     await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
             if wanted > size:
                 log.info("pool_grown", size_bytes=wanted)
+            elif balance.is_due(size, unallocated_bytes=free, free_bytes=inside.free):
+                self._cramped.set()
 
 
 def _is_distant(limit_bytes: int, pool_bytes: int) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from consensus.commands import ReportPool
-from consensus.log.features import COMMANDS_SINCE
+from consensus.log.features import COMMANDS_SINCE, WRITERS_STAY_UP
 from consensus.model.node import Node
 from consensus.model.volume_group import StoragePoolReport
 from consensus.replica.proposer import Proposer
@@ -32,7 +32,8 @@ def make_pool_reporter(
             return None
         changed, found = pool.changed, pool.examine()
         has_problem = bool(found.problem)
-        report = StoragePoolReport(node_id=node_id, kind=found.kind, problem=found.problem)
+        has_failed = pool.has_failed and fsm.state.feature_level >= WRITERS_STAY_UP
+        report = StoragePoolReport(node_id=node_id, kind=found.kind, problem=found.problem, has_failed=has_failed)
         return None if fsm.state.storage_pools.get(node_id) == report else ReportPool(report)
 
     async def wait_for_change() -> None:

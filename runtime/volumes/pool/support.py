@@ -46,10 +46,29 @@ def _examine(directory: Path, docker_host: str) -> Support:
     if place.is_detached(directory):
         return Support(problem=f"{directory.readlink()} is missing: mount its disk")
     existing = next(path for path in (directory, *directory.parents) if path.exists()).resolve()
-    is_file = (directory / place.FILE).exists() or not btrfs.is_btrfs(existing)
+    is_file = (directory / place.FILE).exists() or needs_file(directory / place.ROOT)
     problem = docker_host and _find_engine_problem(docker_host.removeprefix("unix://"), existing, mounts=is_file)
     problem = problem or _find_missing(is_file=is_file)
     return Support(problem=problem) if problem else Support("file" if is_file else "path")
+
+
+def needs_file(root: Path) -> bool:
+    """Whether a pool with its files at `root`, which need not exist, must be in a file. Raises OSError."""
+    existing = next(path for path in (root, *root.parents) if path.exists()).resolve()
+    if not btrfs.is_btrfs(existing):
+        return True
+    is_in_use = root.exists() and any(root.iterdir())
+    return not is_in_use and is_below_subvolume(existing, (_PROC / "self/mountinfo").read_text())
+
+
+def is_below_subvolume(directory: Path, mountinfo: str) -> bool:
+    """Whether the mount with `directory` shows a plain folder of btrfs, as a bind mount may.
+
+    `btrfs receive` takes the mount point for the top of a subvolume, and so refuses all increments there.
+    """
+    fields = _find_mount(directory, mountinfo)
+    options = dict(option.partition("=")[::2] for option in fields[-1].split(",")) if fields else {}
+    return "subvol" in options and options["subvol"] != fields[3]
 
 
 def _may_mount() -> bool:
@@ -109,10 +128,16 @@ def is_propagated(directory: Path, own: str, other: str) -> bool:
 
 def _find_tags(directory: Path, mountinfo: str) -> list[str]:
     """Return the tags, such as ``shared:1``, of the mount that has `directory`."""
-    tags: list[str] = []
+    fields = _find_mount(directory, mountinfo)
+    return fields[6 : fields.index("-", 6)] if fields else []
+
+
+def _find_mount(directory: Path, mountinfo: str) -> list[str]:
+    """Return the fields of the mount that has `directory`; empty if there is none."""
+    found: list[str] = []
     depth = 0
     for fields in map(str.split, mountinfo.splitlines()):
         point = Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), fields[4]))
         if directory.is_relative_to(point) and len(point.parts) >= depth:
-            tags, depth = fields[6 : fields.index("-", 6)], len(point.parts)
-    return tags
+            found, depth = fields, len(point.parts)
+    return found

@@ -99,7 +99,8 @@ async def test_a_reserve_beyond_the_machine_and_a_missing_controller_are_logged(
 
 async def test_limits_that_systemd_accepts_without_effect_are_not_shown(tmp_path: Path) -> None:
     calls: list[Sequence[str]] = []
-    limits = await Reserve(ReserveSettings(), machine(tmp_path, 2), calls.append).ensure(Placement(uses_systemd=True))
+    reserve = Reserve(ReserveSettings(), machine(tmp_path, 2), calls.append, units=tmp_path)
+    limits = await reserve.ensure(Placement(uses_systemd=True))
     assert ["set-property", "--runtime", "hivemind.slice", f"MemoryMax={DEFAULTS['memory']}"] in calls
     assert not limits.amounts
     assert "the kernel shows no limit" in limits.problems[0]
@@ -144,7 +145,7 @@ class FakeDocker:
 
 
 async def placer_for(docker: Any, cgroups: Cgroups, **differences: Any) -> ContainerPlacer:
-    placer = ContainerPlacer(docker, Reserve(ReserveSettings(), cgroups, lambda arguments: None))
+    placer = ContainerPlacer(docker, Reserve(ReserveSettings(), cgroups, lambda arguments: None, units=cgroups.root))
     await placer.follow(INFO | differences)
     return placer
 
@@ -200,3 +201,12 @@ def test_tasks_of_the_process_engine_do_not_escape_a_limit_of_the_daemon(tmp_pat
     assert task_groups.read_placement(cgroups) == Placement()
     write(cgroups.root / "system.slice/memory.max", f"{GIB}\n")
     assert "/system.slice has a limit" in task_groups.read_placement(cgroups).obstacle
+
+
+async def test_the_slice_is_kept_out_of_the_start_of_a_shutdown(tmp_path: Path) -> None:
+    calls: list[Sequence[str]] = []
+    reserve = Reserve(ReserveSettings(), machine(tmp_path, 2), calls.append, units=tmp_path)
+    for _ in range(2):
+        await reserve.ensure(Placement(uses_systemd=True))
+    assert "DefaultDependencies=no" in (tmp_path / "hivemind.slice.d/shutdown.conf").read_text()
+    assert calls.count(["daemon-reload"]) == 1

@@ -15,6 +15,7 @@ from runtime.health.checkup import (
     Checkup,
     Verdict,
     adopt_verdict,
+    await_first_pass,
     blame_check,
     first_verdict,
 )
@@ -166,3 +167,17 @@ def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
         adopt_verdict(TaskStatus(health=Health.UNHEALTHY, message="health_check: no")), health=PLAN, readiness=PLAN
     )
     assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
+
+
+def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
+    plan = await_first_pass(PLAN)
+    checkup = _checkup(health=plan)
+    seen = {at_s: checkup.record("health_check", "recovering", at_s).health for at_s in range(0, 7200, 10)}
+    assert {health for at_s, health in seen.items() if at_s < READY_WITHIN_S} == {Health.STARTING}
+    assert set(seen.values()) == {Health.STARTING, Health.UNREADY}
+    assert checkup.verdict.message == "its health check has not passed yet: recovering"
+
+    # A new daemon takes the container over.
+    checkup = _checkup(checkup.verdict, health=plan)
+    assert Health.UNHEALTHY not in {checkup.record("health_check", "no", at_s).health for at_s in range(0, 7200, 10)}
+    assert _health(_give(checkup, "health_check", "", "a", "b", "c"))[::3] == [Health.HEALTHY, Health.UNHEALTHY]

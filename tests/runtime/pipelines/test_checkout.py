@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from ipaddress import ip_network
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_trigger import PipelineTriggers
-from runtime.pipelines.checkout import Extras, Repository
+from runtime.pipelines.checkout import Extras, Repository, _encode_login
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.user_urls import UserUrls
 from tests.support.git_server import GitServer
@@ -53,7 +54,7 @@ async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pyt
         git.push("Five", {"a.bin": "version https://git-lfs.github.com/spec/v1\n"})
         await _at(git.url).check_out("main", None, _new(tmp_path / "lfs"), show, without)
         assert ["submodules" in line or "LFS" in line for line in lines].count(True) == 3, lines
-        with pytest.raises(CheckoutFailed, match="couldn't find remote ref refs/heads/other"):
+        with pytest.raises(CheckoutFailed, match="has no branch other"):
             await _at(git.url).check_out("other", None, _new(tmp_path / "other"), _ignore)
 
 
@@ -117,3 +118,20 @@ async def test_the_node_itself_is_no_server_of_users(tmp_path: Path) -> None:
     for host in ("127.0.0.1", "localhost"):
         with pytest.raises(CheckoutFailed, match="URLs may not lead to the node itself"):
             await Repository(f"https://{host}:1/a", "", UserUrls()).check_out("main", None, tmp_path, _ignore)
+
+
+async def test_a_repository_with_sha256(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with GitServer(tmp_path, hashes="sha256") as git:
+        monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
+        old, new = git.push("One", {"a": "1"}), git.push("Two", {"b": "2"})
+        assert (await _at(git.url).check_out("main", None, _new(tmp_path / "new"), _ignore)).hash == new
+        assert (await _at(git.url).check_out("main", Commit(old), _new(tmp_path / "old"), _ignore)).hash == old
+        assert await _at(git.url).changed_paths(old, new, _new(tmp_path / "changes")) == ["b"]
+        with pytest.raises(CheckoutFailed, match="no branch master: name its branch with --branch"):
+            await _at(git.url).check_out("master", None, _new(tmp_path / "none"), _ignore)
+
+
+@pytest.mark.parametrize(("host", "user"), [("bitbucket.org", "x-token-auth"), ("github.com", "x-access-token")])
+def test_a_bare_token_has_the_user_that_its_server_wants(host: str, user: str) -> None:
+    header = _encode_login("token", f"https://{host}/ann/web")["Authorization"]
+    assert base64.b64decode(header.removeprefix("Basic ")).decode() == f"{user}:token"

@@ -9,15 +9,18 @@ from typing import Any, cast
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import LEVEL
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit
+from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.outcomes import Done, RunStarted
 from runtime.pipelines import poller
 from runtime.user_urls import UserUrls
-from tests.consensus.making import Feed
+from tests.consensus.making import ADMIN, CLUSTER, Feed
 from tests.support.contained import record_failures
 from tests.support.git_server import GitServer
 
@@ -178,3 +181,35 @@ async def test_a_look_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, m
     made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
     assert not await made.look(feed.state.pipelines["web-1"])
     assert feed.state.pipelines["web-1"].newest == NEW
+
+
+async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Path, monkeypatch: Any) -> None:
+    with GitServer(tmp_path) as git:
+        monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
+        feed = Feed()
+        feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+        feed.add_nodes(1, engine="docker", feature_level=LEVEL)
+        spec = PipelineSpec(repository_url=git.url, stack_config=PipelineStack(path="blog"))
+        first = git.push("First", {"blog/compose.yaml": "1", "common.env": "1"})
+        feed.accepted(c.CreatePipeline(Pipeline(name="blog/blog", namespace="blog", spec=spec, hook="h", newest=first)))
+        feed.accepted(c.WatchStackFiles("blog/blog", ("common.env",), True))
+        urls = UserUrls([ip_network("127.0.0.0/8")])
+        tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=urls)
+        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+
+        async def look() -> Pipeline:
+            (pipeline,) = poller.polled_by(feed.state, "n1")
+            await made.look(pipeline)
+            return feed.state.pipelines["blog/blog"]
+
+        git.push("Elsewhere", {"other.env": "2"})
+        assert ((await look()).newest, feed.state.pipelines["blog/blog"].seen_at_s > 0) == (first, True)
+        second = git.push("Read by the stack", {"common.env": "2"})
+        assert (await look()).newest == second
+
+        with monkeypatch.context() as broken:
+            broken.delenv("GIT_SSL_CAINFO")
+            errors = [(await look()).poll_error for _ in range(poller.FAILURES)]
+        assert [bool(error) for error in errors] == [False, False, True]
+        assert [errors[-1] in alert.message for alert in feed.state.alerts.values()] == [True]
+        assert ((await look()).poll_error, len(feed.state.alerts)) == ("", 0)

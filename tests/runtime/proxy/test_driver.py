@@ -331,9 +331,11 @@ async def test_a_certificate_is_renewed_under_load(tmp_path: Path) -> None:
     assert requests.problems == []
 
 
-async def test_a_new_version_takes_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_new_version_takes_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig) -> None:
     monkeypatch.setattr(driver, "WATCH_S", 0.3)
     program, folder = find_program(), tmp_path / "bin"
+    if pytestconfig.getoption("--programs-of"):
+        pytest.skip("a script starts that HAProxy, and is not its program")
     folder.mkdir()
     shutil.copy(program, folder / "haproxy")
     monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")

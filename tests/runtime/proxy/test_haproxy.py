@@ -13,8 +13,9 @@ import trio
 
 from runtime.proxy import config
 from runtime.proxy.haproxy import Haproxy, ProxyError, find_program
-from tests.lab.engines import unpack_package, why_no_releases
+from tests.lab.engines import why_no_releases
 from tests.support.addresses import free_port
+from tests.support.debian_programs import link_program
 
 pytestmark = pytest.mark.haproxy
 
@@ -24,14 +25,7 @@ def program(request, tmp_path, monkeypatch):
     if request.param != "installed":
         if reason := why_no_releases():
             pytest.skip(reason)
-        root = unpack_package(request.param, "haproxy")
-        loader = next(root.glob("usr/lib/*/ld-linux*.so*"))
-        # The process is named after the file that was run.
-        (tmp_path / "loader").mkdir()
-        (tmp_path / "loader/haproxy").symlink_to(loader)
-        start = f'{tmp_path}/loader/haproxy --library-path {loader.parent} --argv0 "$0" {root}/usr/sbin/haproxy'
-        (tmp_path / "haproxy").write_text(f'#!/bin/sh\nexec {start} "$@"\n')
-        (tmp_path / "haproxy").chmod(0o755)
+        link_program(request.param, "haproxy", tmp_path)
         monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     return find_program()
 

@@ -7,6 +7,7 @@ import os
 import queue
 import socket
 import struct
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +20,7 @@ from h2.exceptions import ProtocolError
 
 from consensus.model.http_route import NO_TIMEOUT
 from runtime.proxy.config import Access
+from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import users_of
 from tests.runtime.proxy.test_answers import _USERS, HOST, HTTP, HTTPS
 from tests.runtime.proxy.test_config import target
@@ -189,6 +191,8 @@ def test_complete_responses_are_complete(ours, way):
     ],
 )
 def test_a_response_that_breaks_off_is_an_error(ours, way, framing, end):
+    if framing == "close" and subprocess.run([find_program(), "-cc", "version_before(3.0)"]).returncode:
+        pytest.skip("HAProxy 3 ends a response without a length in order, as the manual says")
     with request(ours, way, f"/{'hasty' * (end == 'silence')}?framing={framing}&end={end}") as answer:
         parts = answer.iter_raw()
         assert next(parts) == b"ab"

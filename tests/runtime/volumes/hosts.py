@@ -6,9 +6,11 @@ import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import msgspec
 import trio
 from msgspec.structs import replace
 
+from api.formats.compose.loader.loading import Folder
 from consensus import commands as c
 from consensus.log.errors import Unavailable
 from consensus.log.features import LEVEL
@@ -21,13 +23,17 @@ from consensus.replica import snapshot
 from consensus.replica.proposer import Committed
 from consensus.replica.restoring import restore_image
 from consensus.store.state import State
+from hivemind.deploying.folder_archives import index_folder
 from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.data import VolumeData
+from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import ArrivedData
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.runtime.volumes.test_folder_sync import pack
 from tests.support.pools import SMALL
 
 
@@ -169,6 +175,20 @@ class Host:
         if before == self.node_id and not done.engine_name:
             return None
         return c.BindVolume(volume, before, self.node_id, done.engine_name, moved=moved and bool(done.engine_name))
+
+    def bind(self, volume: str, done: ArrivedData, cause: str = "a restore") -> None:
+        """Make new data the volume's, as the API does after a restore or a rollback on the volume's node."""
+        if done.engine_name:
+            self.world.feed.accepted(c.BindVolume(volume, self.node_id, self.node_id, done.engine_name, cause=cause))
+
+    async def sync(self, volume: str, folder: Path, **orders: object) -> SyncReport:
+        """Copy the edits of a client's folder."""
+        index = replace(index_folder(Folder(folder)), **orders)
+        files = {
+            each.content: (folder / path).read_bytes() for path, each in index.entries.items() if each.kind == "file"
+        }
+        archive = pack({"index.json": msgspec.json.encode(index), **files})
+        return await self.data.sync(volume, pieces_of(archive.read()), dry_run=False)
 
     async def restore(self, volume: str, archive: bytes, *, moved: bool = False) -> None:
         if command := await self.receive(volume, archive, moved=moved):

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import errno
 import gzip
 import io
 import os
 import random
+import shutil
 import stat
 import struct
+import subprocess
 import tarfile
+import threading
 import tracemalloc
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from runtime.volumes.archive import ArchiveError, contents, read_archive, write_archive
+from runtime.volumes.archive import ArchiveError, check_archive, contents, read_archive, write_archive
 from runtime.volumes.attributes import attributes
 
 
@@ -64,7 +69,8 @@ def test_an_archive_restores_everything(tree: Path, tmp_path: Path, compression:
     found = unpacked(packed(tree, compression), tmp_path)
     assert shape(found) == shape(tree)
     assert (found / "hard").stat().st_ino == (found / "a/random").stat().st_ino
-    assert contents(found) == contents(tree)
+    assert contents(found).files == contents(tree).files
+    assert 700_001 <= contents(found).size_bytes < 800_000, "the zeros are holes now"
     assert contents(tree).size_bytes == 700_000 + 300_000 + 1, "a file of two names counts once"
 
 
@@ -246,3 +252,118 @@ def test_a_damaged_tar_in_a_whole_gzip_file_is_rejected(tmp_path: Path, damage: 
     }[damage]
     with pytest.raises(ArchiveError, match="not a whole archive"):
         read_archive(tmp_path, io.BytesIO(gzip.compress(data)))
+
+
+def test_times_links_and_odd_attributes_are_exact(tmp_path: Path) -> None:
+    root, outside = tmp_path / "tree", tmp_path / "outside"
+    (root / "folder").mkdir(parents=True)
+    (root / "file").touch()
+    outside.touch(mode=0o600)
+    os.mkfifo(root / "pipe")
+    (root / "link").symlink_to(outside)
+    (root / "dangling").symlink_to("nowhere")
+    for name in ("pipe", "link", "dangling"):
+        os.link(root / name, root / f"{name}-too", follow_symlinks=False)
+    odd = {"user.a=b": b"1", "user.100%3D": b"2"}
+    for name, value in odd.items():
+        os.setxattr(root / "file", name, value)
+    times_ns = {"file": 1_700_000_000_123_456_789, "link": 1_700_000_000_000_000_001, "folder": -1_500_000_001}
+    for name, time_ns in times_ns.items():
+        os.utime(root / name, ns=(time_ns, time_ns), follow_symlinks=False)
+    before = outside.stat()
+
+    found = unpacked(packed(root, "zstd"), tmp_path)
+
+    assert {name: (found / name).lstat().st_mtime_ns for name in times_ns} == times_ns
+    assert attributes(str(found / "file")) == odd
+    for name in ("pipe", "link", "dangling"):
+        assert os.path.samestat((found / name).lstat(), (found / f"{name}-too").lstat())
+    assert outside.stat() == before
+
+
+def make_sparse(root: Path) -> Path:
+    path = root / ("long name " * 12 + "ü")
+    root.mkdir()
+    with path.open("wb") as file:
+        for at in (1 << 20, 9 << 30):
+            file.seek(at)
+            file.write(b"data")
+        file.truncate(1 << 40)
+    os.link(path, root / "second")
+    (root / "third").write_text("after it")
+    return path
+
+
+def check_sparse(root: Path, path: Path) -> None:
+    with (root / path.name).open("rb") as file:
+        assert [os.pread(file.fileno(), 6, at - 1) for at in (1 << 20, 9 << 30)] == [b"\0data\0"] * 2
+    assert ((root / "second").stat().st_size, (root / "second").stat().st_nlink) == (1 << 40, 2)
+    assert (root / "third").read_text() == "after it"
+    assert contents(root).size_bytes < 1 << 20
+
+
+def test_holes_are_neither_read_nor_counted(tmp_path: Path) -> None:
+    """Reading the terabyte would outlast the test."""
+    path = make_sparse(tmp_path / "tree")
+    check_sparse(unpacked(packed(path.parent, "zstd"), tmp_path), path)
+
+
+@pytest.mark.needs("tar")
+def test_gnu_tar_reads_holes(tmp_path: Path) -> None:
+    path = make_sparse(tmp_path / "tree")
+    subprocess.run(["tar", "-xz", "-C", tmp_path], input=packed(path.parent, "gzip"), check=True)
+    check_sparse(tmp_path, path)
+
+
+def test_a_file_that_shrinks_is_named_and_the_others_are_saved(tmp_path: Path) -> None:
+    root, pieces = tmp_path / "tree", list[bytes]()
+    root.mkdir()
+    (root / "app.log").write_bytes(random.Random(2).randbytes(3_000_001))
+    (root / "rows").write_text("whole")
+
+    def write(piece: bytes) -> None:
+        os.truncate(root / "app.log", 0)
+        pieces.append(piece)
+
+    warning = write_archive(root, write, "zstd")
+    assert warning.startswith("'app.log' shrank")
+    assert check_archive(io.BytesIO(b"".join(pieces))) == warning
+    found = unpacked(b"".join(pieces), tmp_path)
+    assert ((found / "rows").read_text(), (found / "app.log").stat().st_size) == ("whole", 3_000_001)
+
+
+def test_an_error_of_the_disk_names_the_file(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> bytes:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "pread", fail)
+    with pytest.raises(OSError, match=r"Input/output error: 'a/b/name with"):
+        packed(tree, "zstd")
+
+
+def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
+    root, done = tmp_path / "tree", threading.Event()
+    root.mkdir()
+
+    def churn() -> None:
+        rng = random.Random(3)
+        while not done.is_set():
+            path = root / rng.choice("abc") / rng.choice(["", "d", "e"])
+            change = rng.choice(
+                [Path.mkdir, Path.unlink, shutil.rmtree, os.mkfifo, lambda at: at.symlink_to("x")]
+                + [lambda at: at.is_fifo() or at.write_bytes(bytes(rng.randrange(9000)))] * 2
+            )
+            with suppress(OSError):
+                if not (change is shutil.rmtree and not path.is_dir()):
+                    change(path)
+
+    thread = threading.Thread(target=churn)
+    thread.start()
+    try:
+        archives = [packed(root, "zstd") for _ in range(300)]
+    finally:
+        done.set()
+        thread.join()
+    for archive in archives:
+        check_archive(io.BytesIO(archive))
+    assert len(set(archives)) > 10

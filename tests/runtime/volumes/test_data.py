@@ -15,7 +15,7 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.commands import CreateVolume, DeleteVolume
+from consensus.commands import BindVolume, CreateVolume, DeleteVolume
 from consensus.model.backup import BackupSchedule, BackupSpec, DirectoryTarget
 from consensus.model.volume import Volume
 from consensus.store.persistent_map import Map
@@ -50,6 +50,7 @@ from runtime.volumes.results import (
 )
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World
+from tests.runtime.volumes.test_folder_sync import write
 from tests.support.deep_tree import nest
 from tests.support.waiting import wait_until_async
 
@@ -121,6 +122,7 @@ async def test_backup_and_restore_through_another_node(nodes: tuple[Node, Node],
     (directory / "more").touch()
     found = await two.gateway.restore("n1", "v", pieces_of(archive))
     assert (found.size_bytes, found.files) == (900_000, 1)
+    one.host.bind("v", found)
     directory = await one.directory("v")
     assert (directory / "file").read_bytes() == held
     assert not (directory / "more").exists()
@@ -193,9 +195,9 @@ async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> N
         assert (await one.gateway.restore("n1", "v", pieces_of(archive))).files == 2
         assert (await one.nodes.call("n1", USAGE, "v")).files == 2
     finally:
-        # pytest cannot remove such a tree, and would fail in later runs, too.
+        # pytest cannot remove such a tree, and would fail in later runs, too. The kept copy has one as well.
         with trio.CancelScope(shield=True):
-            await trio.run_process(["rm", "-r", await one.directory("v")])
+            await trio.run_process(["rm", "-r", (await one.directory("v")).parents[1]])
 
 
 async def test_a_copy_and_a_move(nodes: tuple[Node, Node]) -> None:
@@ -214,10 +216,10 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
     held = await filled(one)
     restore = two.data.restore
 
-    async def checked(name: str, pieces: AsyncIterator[bytes]) -> Any:
+    async def checked(name: str, pieces: AsyncIterator[bytes], base: bytes | None) -> Any:
         with pytest.raises(VolumeBusy), one.provider.uses.starting(["v"]):
             pass
-        return await restore(name, pieces)
+        return await restore(name, pieces, base)
 
     monkeypatch.setattr(two.data, "restore", checked)
     assert arrived_file(two, await one.nodes.call("n2", FETCH, FetchRequest("v", "n1"))) == held
@@ -240,7 +242,9 @@ async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
     (folder / name).write_bytes(b"".join(await backed_up(one.gateway, "n1")))
     (await one.directory("v") / "file").write_text("spoilt")
     assert [stored.name for stored in await caller.call("n1", STORED, "nightly")] == [name]
-    assert (await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))).files == 1
+    done = await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))
+    assert done.files == 1
+    one.host.bind("v", done)
     assert (await one.directory("v") / "file").read_bytes() == held
     with pytest.raises(BackupMissing):
         await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name.replace("1.tar", "2.tar"), "v"))
@@ -365,3 +369,14 @@ async def test_nothing_sees_the_mixture_of_an_interrupted_restore(nodes: tuple[N
     (directory.parent / ".hivemind-undo/rows").write_text("old")
     await (one.directory("v") if user == "container" else one.data.usage("v"))
     assert os.listdir(directory) == ["rows"]
+
+
+async def test_a_move_takes_the_record_of_the_last_sync_along(nodes: tuple[Node, Node], tmp_path: Path) -> None:
+    (one, two), local = nodes, tmp_path / "local"
+    await one.directory("v")
+    write(local, {"index": "first"})
+    await one.host.sync("v", local)
+    done = await one.nodes.call("n2", FETCH, FetchRequest("v", "n1"))
+    one.world.feed.accepted(BindVolume("v", "n1", "n2", done.engine_name, moved=True))
+    write(local, {"index": "second"})
+    assert (await two.host.sync("v", local)).copied == ["index"]

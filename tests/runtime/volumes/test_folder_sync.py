@@ -20,8 +20,9 @@ from api.formats.compose.loader.loading import Folder
 from hivemind.deploying.folder_archives import index_folder
 from runtime.volumes import folder_sync
 from runtime.volumes.archive import ArchiveError
-from runtime.volumes.folder_sync import forget_base, sync_folder
+from runtime.volumes.folder_sync import sync_folder
 from runtime.volumes.results import VolumeBusy
+from runtime.volumes.sync_base import write_base
 
 
 def pack(members):
@@ -157,7 +158,7 @@ def test_a_clone_without_the_data_deletes_none(tmp_path, read_only, deleted, goe
 )
 def test_a_volume_that_an_earlier_version_has_filled(tmp_path, read_only, modified_at_s, conflicts):
     pair = Pair(tmp_path, {"page": "one", "same": "x"}, read_only=read_only)
-    forget_base(pair.volume)
+    write_base(pair.volume, None)
     os.utime(pair.volume / "page", (modified_at_s, modified_at_s))
     write(pair.local, {"page": "two", "new": "x"})
     assert pair.sync(created_at_s=100.0).conflicts == conflicts

@@ -20,18 +20,20 @@ from consensus.log.errors import ConsensusError
 from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.model.task import HOLDER
-from consensus.model.volume_group import Mirror
+from consensus.model.volume_group import Mirror, StoragePoolReport
 from consensus.queries.copy_records import find_live_copy
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.network.overlay.attachment import NetworkNotReady
+from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.interface import Enforced, FenceError, Timer
 from runtime.volumes.fence.keeper import FenceKeeper
+from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.sender import PERIOD_S, Delivery
-from runtime.volumes.mirrors.services import LEASE, MIRROR_STATUS, PREPARE, MirrorStatus
+from runtime.volumes.mirrors.services import LEASE, PROMISE, MirrorStatus
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
 from runtime.volumes.uses import VolumeUses
 from tests.consensus.making import running
@@ -114,7 +116,7 @@ class Machine:
         self.disk, self.held, self.containers, self.fences = {}, {}, {}, {}
         self.member = None
         self.stored = network.fsm.index, network.fsm.state
-        self.is_frozen = False
+        self.is_frozen = self.has_failed_pool = False
         self._network = network
         self._nursery = nursery
         self._rate = network.rng.uniform(0.99, 1.01)
@@ -143,6 +145,28 @@ class Machine:
     def power_off(self):
         self.kill()
         self.containers.clear()
+
+    def set_pool_failed(self, has_failed):
+        """The database dies with its disk. Its holder stays."""
+        self.has_failed_pool = has_failed
+        if has_failed:
+            self.containers = {key: each for key, each in self.containers.items() if not each.writes}
+        self._network.changed.notify()
+
+    def require_pool(self):
+        if self.has_failed_pool:
+            raise VolumeUnreachable("the pool has failed")
+
+    async def _report_pool(self, member):
+        await member.caught_up.wait()
+        while True:
+            await self._network.changed.wait_for(
+                lambda: self._network.fsm.state.storage_pools[self.name].has_failed != self.has_failed_pool
+            )
+            await trio.sleep(2)
+            report = StoragePoolReport(node_id=self.name, kind="file", has_failed=self.has_failed_pool)
+            with suppress(ConsensusError):
+                await member.propose(c.ReportPool(report))
 
     async def announce_restart(self):
         member = self.member
@@ -176,17 +200,24 @@ class Machine:
                 proposer=member,
                 engine=self,
                 kernel=self,
-                ask=lambda request: member.call(member.leader, LEASE, request),
+                grants=Grants(
+                    self.name,
+                    ask_leader=lambda request: member.call(member.leader, LEASE, request),
+                    ask_mirror=lambda node_id, request: member.call(node_id, PROMISE, request),
+                    measure_lags=self._measure_lags,
+                ),
                 caught_up=member.caught_up.wait,
             )
             leader = VolumeKeeper(
                 member, LeaderProposer(member), member, member, lambda: WALL_START_S + trio.current_time()
             )
-            member.serve(MIRROR_STATUS, self._report_rounds)
-            member.serve(PREPARE, lambda request: self._prepare(member, request))
+            self._links = []
+            prepare = partial(self._prepare, member)
+            self._promises = Promises(member, lambda: member.state, report=self._report_rounds, prepare=prepare)
             member.serve(PULL_IMAGES, lambda _: self._network.delay())
             member.serve(_RECEIVE, lambda request: self._receive(member, *request))
             nursery.start_soon(member.follow)
+            nursery.start_soon(self._report_pool, member)
             nursery.start_soon(leader.run)
             nursery.start_soon(self._keeper.run, self)
             nursery.start_soon(self._run_agent, member)
@@ -284,6 +315,7 @@ class Machine:
         with self._uses.starting(names):
             async with self._keeper.starting(task.id, main.engine_id, spec):
                 await self._take_time()
+                self.require_pool()
                 self.containers[task.id] = main
 
     def _create(self, key, writes=frozenset(), holder=None):
@@ -309,8 +341,9 @@ class Machine:
 
     async def _write_groups(self, member):
         await member.caught_up.wait()
+        self._promises.begin()
         while True:
-            work = self._describe_work(member)
+            work, self._links = self._describe_work(member), []
             async with trio.open_nursery() as nursery:
                 for group in member.state.volume_groups.values():
                     names = {name: find_live_copy(member.state, name, self.name) for name in group.keys}
@@ -322,6 +355,13 @@ class Machine:
                     await member.watch.wait_past(member.index)
                 nursery.cancel_scope.cancel()
 
+    def _measure_lags(self):
+        lags = {}
+        for group_id, link in self._links:
+            if link.delivered is not None:
+                lags.setdefault(group_id, {})[link.node_id] = trio.current_time() - link.delivered.at_s
+        return lags
+
     def _describe_work(self, member):
         groups = (group for group in member.state.volume_groups.values() if group.writer == self.name)
         return [(each.id, each.epoch, each.mirror_ids, each.handover and each.handover.since_s) for each in groups]
@@ -329,6 +369,7 @@ class Machine:
     def _start_links(self, member, group, engine_names, nursery):
         for node_id in group.mirror_ids:
             link = Link(self, member, group, node_id, engine_names)
+            self._links.append((group.id, link))
             nursery.start_soon(link.run)
             if group.handover is not None and group.handover.to == node_id:
                 steps = HandoverSteps(
@@ -349,6 +390,7 @@ class Machine:
     async def _receive(self, member, writer, group_id, epoch, rounds):
         await self._network.delay()
         await self.wait_awake()
+        self.require_pool()
         group = member.state.volume_groups.get(group_id)
         if group is None or (group.writer, group.epoch) != (writer, epoch) or self.name not in group.mirror_ids:
             raise VolumeUnreachable("not the writer")
@@ -356,6 +398,7 @@ class Machine:
             self.held |= rounds
 
     async def _report_rounds(self, keys):
+        self.require_pool()
         now_s = trio.current_time()
         return {
             key: MirrorStatus(
@@ -366,6 +409,7 @@ class Machine:
         }
 
     async def _prepare(self, member, request):
+        self.require_pool()
         group = member.state.volume_groups.get(request.group)
         if group is None or group.epoch != request.epoch:
             raise VolumeUnreachable("another epoch")
@@ -382,6 +426,7 @@ class Link:
 
     def __init__(self, machine, member, group, node_id, engine_names):
         self.node_id, self.problem, self.delivered = node_id, "", None
+        self.needs_person = False
         self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
         self._machine, self._member, self._group, self._engine_names = machine, member, group, engine_names
         self._changed, self._hurry = Signal(), trio.Event()
@@ -411,6 +456,7 @@ class Link:
                 await self._hurry.wait()
 
     async def _send_round(self):
+        self._machine.require_pool()
         group, member, at_s = self._group, self._member, trio.current_time()
         data = {key: self._machine.disk[self._engine_names[name]] for name, key in group.keys.items()}
         round_id = " ".join(str(row and row.at_s) for row in data.values())

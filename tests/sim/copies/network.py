@@ -47,6 +47,7 @@ class Network:
         self.leader, self.term = None, 0
         self.changed = Signal()
         self.is_calm = False
+        self.is_leader_slow = False
         self._on_commit = on_commit
 
     def reaches(self, one, other):
@@ -136,7 +137,8 @@ class Member:
     @property
     def truly_leads(self):
         network = self._network
-        return (network.leader, network.term) == (self.node_id, self.term) and network.has_majority(self.node_id)
+        is_elected = (network.leader, network.term) == (self.node_id, self.term)
+        return is_elected and network.has_majority(self.node_id) and not network.is_leader_slow
 
     async def read_barrier(self, *, timeout_s):
         index, is_confirmed = self._network.fsm.index, self.truly_leads
@@ -155,7 +157,7 @@ class Member:
         await self._machine.wait_awake()
         with trio.move_on_after(timeout_s):
             await network.delay()
-            if not (self.truly_leads if as_leader else network.follows(self.node_id)):
+            if network.is_leader_slow or not (self.truly_leads if as_leader else network.follows(self.node_id)):
                 await trio.sleep(0.5)
                 raise Unavailable("no leader")
             committed = network.commit(command)

@@ -6,6 +6,9 @@
   `max_loss`. The old data is kept.
 - A handover loses nothing.
 - When all faults have ended, the database answers again and has its copies.
+
+Other histories have one fault that lasts. The trouble of the leader or of another node, or a short stall, neither
+fences nor replaces the database. Whatever ends the writer, the database answers again without a person.
 """
 
 import os
@@ -32,15 +35,20 @@ from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes import leases
 from runtime.volumes.fence.networks import Networks
+from runtime.volumes.fence.promises import Promises
 from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
-from tests.sim.copies.machine import Machine, Row, run_inline
+from tests.sim.copies.machine import RESTART_LEASE_S, Machine, Row, run_inline
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Network
 
 VOLUMES = ("data", "wal")
 WRITE_EVERY_S = 0.4
 FOUND_FAULTS = (365, 450)
 """In these histories, a handover ended while the container of a forgotten task still wrote."""
-FAULTS = ("power", "power", "all power", "kill", "restart", "freeze", "freeze", "cut", "cut", "link", "election")
+FAULTS = (
+    *("power", "power", "all power", "kill", "restart", "freeze", "freeze", "cut", "cut", "link", "link"),
+    *("election", "slow leader", "disk"),
+)
+LOSSES = ("power", "kill", "restart", "freeze", "cut", "disk")
 ORDERS = ("drain", "move", "promote", "policy", "update")
 
 
@@ -49,7 +57,7 @@ class World:
         self.rng = rng = random.Random(seed)
         self.seen = Counter()
         self.excused = set()
-        self.answered_s = -1.0
+        self.answered_s, self.answered_by = -1.0, ""
         self._nursery = nursery
         feed = Feed()
         feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
@@ -69,18 +77,52 @@ class World:
     def group(self):
         return find_group(self.state, "data")
 
-    async def run(self):
+    async def begin(self):
         for machine in self.machines.values():
             await machine.start()
         for task in (self.network.hold_elections, self._orchestrate, self._write):
             self._nursery.start_soon(task)
         await self._wait_until_well()
+
+    async def run(self):
         self.network.is_calm = False
         async with trio.open_nursery() as faults:
             for _ in range(self.rng.randint(2, 7)):
                 faults.start_soon(self._make_trouble)
                 await trio.sleep(self.rng.choice([0.2, 2, 8, 20]) * self.rng.uniform(0.5, 1.5))
         await self._wait_until_well()
+
+    async def run_harmless_fault(self):
+        await trio.sleep(self.rng.uniform(15, 20))
+        writer = self.machines[self.group.writer]
+        other = self.rng.choice([name for name in self.machines if name != writer.name])
+        kind, name, length_s = self.rng.choice(
+            [("slow leader", other, 60), ("election", other, 20), ("freeze", writer.name, 7)]
+            + [(kind, other, 60) for kind in LOSSES]
+        )
+        before, until_s = dict(writer.containers), trio.current_time() + length_s + 20
+        self._nursery.start_soon(self._strike, kind, name, length_s, 0)
+        while trio.current_time() < until_s:
+            await trio.sleep(0.1)
+            assert writer.containers == before, f"{kind} of {name} has replaced the database"
+            assert all(writer.fences[each.pid].is_open for each in before.values()), f"{kind} of {name} has fenced it"
+
+    async def run_loss_of_writer(self):
+        self.network.commit(c.SetVolumePolicy(replace(find_policy(self.state, "data"), max_loss_s=60.0)))
+        await trio.sleep(self.rng.uniform(15, 20))
+        writer, kind = self.group.writer, self.rng.choice([*LOSSES, "all power"])
+        if kind == "all power":
+            for machine in self.machines.values():
+                machine.power_off()
+            await trio.sleep(self.rng.uniform(30, 600))
+            for name in sorted(self.machines.keys() - {writer}):
+                await self.machines[name].start()
+        else:
+            self._nursery.start_soon(self._strike, kind, writer, 1000, 0)
+        until_s = trio.current_time() + 30 + RESTART_LEASE_S * (kind == "restart")
+        while self.answered_by == writer:
+            assert trio.current_time() < until_s, f"{kind} of the writer needs a person: {self.group}"
+            await trio.sleep(0.5)
 
     async def _wait_until_well(self):
         self.network.is_calm, began_s = True, trio.current_time()
@@ -125,9 +167,13 @@ class World:
     async def _make_trouble(self):
         rng, network, group = self.rng, self.network, self.group
         name = rng.choice([group.writer, group.writer, network.leader, *group.mirror_ids[:1], *list(self.machines)[:1]])
-        machine, others = self.machines[name], [each for each in self.machines if each != name]
         length_s = rng.choice([1, 6, 11, 14, 25, 45]) * rng.uniform(0.8, 1.2)
-        kind = rng.choice([*FAULTS, *ORDERS])
+        await self._strike(rng.choice([*FAULTS, *ORDERS]), name, length_s, rng.randint(0, len(self.machines) // 2 - 1))
+
+    async def _strike(self, kind, name, length_s, companions):
+        """`companions`: how many machines a cut leaves on the side of `name`."""
+        rng, network = self.rng, self.network
+        machine, others = self.machines[name], [each for each in self.machines if each != name]
         self.seen[kind] += 1
         if kind in ("power", "all power", "kill", "restart"):
             struck = list(self.machines.values()) if kind == "all power" else [machine]
@@ -144,7 +190,7 @@ class World:
             await trio.sleep(length_s)
             machine.set_frozen(False)
         elif kind in ("cut", "link"):
-            side = [name, *rng.sample(others, rng.randint(0, len(others) // 2 - 1))]
+            side = [name, *rng.sample(others, companions)]
             rest = [each for each in others if each not in side]
             cuts = {frozenset((one, other)) for one in side for other in (rest if kind == "cut" else rest[:1])}
             network.cuts |= cuts
@@ -152,6 +198,14 @@ class World:
             await trio.sleep(length_s)
             network.cuts -= cuts
             network.changed.notify()
+        elif kind == "disk":
+            machine.set_pool_failed(True)
+            await trio.sleep(length_s)
+            machine.set_pool_failed(False)
+        elif kind == "slow leader":
+            network.is_leader_slow = True
+            await trio.sleep(length_s)
+            network.is_leader_slow = False
         elif kind == "election":
             network.elect()
         else:
@@ -191,7 +245,7 @@ class World:
                     if answers and self.excused.isdisjoint(container.writes):
                         live = {self._find_data(self.state, name)[1] for name in VOLUMES}
                         assert container.writes == live, f"a former writer answers on {machine.name}"
-                        self.answered_s = trio.current_time()
+                        self.answered_s, self.answered_by = trio.current_time(), machine.name
 
     def _find_data(self, state, volume):
         node_id = state.volumes[volume].node_id
@@ -227,13 +281,14 @@ class World:
         self.seen["rows lost"] += len(lost)
 
 
-def simulate(seed, monkeypatch):
+def simulate(seed, monkeypatch, history=World.run):
     """Run one history, and return what has happened in it."""
 
     async def main():
         async with trio.open_nursery() as nursery:
             world = World(seed, nursery)
-            await world.run()
+            await world.begin()
+            await history(world)
             nursery.cancel_scope.cancel()
         return world.seen
 
@@ -251,6 +306,13 @@ def test_one_writer_answers_and_losses_are_as_reported(monkeypatch):
     seen = sum((simulate(seed, monkeypatch) for seed in (*range(25), *FOUND_FAULTS)), Counter())
     assert seen["failover, ordered: False"]
     assert seen["handover"]
+
+
+@pytest.mark.parametrize("runs", [12, pytest.param(1000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("history", [World.run_harmless_fault, World.run_loss_of_writer])
+def test_one_lasting_fault(monkeypatch, history, runs):
+    seen = sum((simulate(seed, monkeypatch, history) for seed in range(runs)), Counter())
+    assert bool(seen["failover, ordered: False"]) == (history is World.run_loss_of_writer)
 
 
 @pytest.mark.soak
@@ -273,6 +335,10 @@ def skip_confirmation(monkeypatch):
     monkeypatch.setattr(Member, "read_barrier", read_barrier)
 
 
+def forget_promises(monkeypatch):
+    monkeypatch.setattr(Promises, "_measure_rest_s", lambda self, key: -1000.0)
+
+
 def start_timers_after_the_answer(monkeypatch):
     finish = Networks.finish
 
@@ -285,7 +351,12 @@ def start_timers_after_the_answer(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "spoil",
-    [forget_earlier_terms, skip_confirmation, pytest.param(start_timers_after_the_answer, marks=pytest.mark.soak)],
+    [
+        forget_earlier_terms,
+        skip_confirmation,
+        forget_promises,
+        pytest.param(start_timers_after_the_answer, marks=pytest.mark.soak),
+    ],
 )
 @pytest.mark.timeout(3600)
 def test_the_simulation_finds_a_broken_lease(spoil, monkeypatch):

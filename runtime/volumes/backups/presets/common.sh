@@ -1,4 +1,10 @@
-# Stands before each preset, which defines `dump` and `restore`. All presets are POSIX shell, for dash, busybox and bash.
+# Stands before each preset, which defines these functions in POSIX shell, for dash, busybox and bash:
+#
+#   dump      prints the dump
+#   prepare   fails if a restore cannot succeed, and brings the data to the volume, which is then copied for an undo
+#   restore   loads the dump from its input
+#   repair    cleans up after a restore that has failed or was cut off
+#
 # Passwords reach programs only in their environment or input: every user of the node can read command lines.
 set -e
 
@@ -6,6 +12,9 @@ fail() {
   printf '%s\n' "$*" >&2
   exit 1
 }
+
+# The node shows this line to the user, although the command succeeds.
+warn() { printf 'hivemind-warning: %s\n' "$*" >&2; }
 
 # Prints the first of these variables that is set, or the file that its variant with _FILE names.
 setting() {

@@ -1,4 +1,6 @@
 # MySQL and MariaDB. The dump is SQL with all databases but the server's own, so accounts stay as they are.
+#
+# The variables HIVEMIND_DUMP_… say what the dump has: see `dump_contents.py`.
 
 LOCK=hivemind_restore
 
@@ -30,6 +32,13 @@ connect() {
   await is_ready
 }
 
+is_super() { [ "$user" = root ] || [ -n "$(ask "SELECT 1 FROM information_schema.user_privileges WHERE privilege_type = 'SUPER'")" ]; }
+
+# With a binary log, which MySQL has by default, only a user with SUPER may create triggers and functions.
+may_create_programs() { is_super || [ "$(ask 'SELECT @@log_bin AND NOT @@log_bin_trust_function_creators')" = 0 ]; }
+
+PROGRAMS='give the app the password of root in MYSQL_ROOT_PASSWORD, or start the server with --log-bin-trust-function-creators'
+
 dump() {
   dumper=$(program mariadb-dump mysqldump)
   connect
@@ -37,6 +46,10 @@ dump() {
     WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
     AND schema_name NOT LIKE '#mysql50#%'")
   [ -n "$names" ] || fail "user $user sees no database to dump"
+  if ! may_create_programs && [ -n "$(ask "SELECT 1 FROM information_schema.triggers WHERE trigger_schema <> 'sys'
+    UNION SELECT 1 FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND routine_schema <> 'sys'")" ]; then
+    warn "user $user could not restore the triggers and functions in this dump: $PROGRAMS"
+  fi
   set -- --single-transaction --routines --events --hex-blob --no-tablespaces --add-drop-database
   # A server that has run transactions refuses the ids of those in a dump.
   case $("$dumper" --help) in *set-gtid-purged*) set -- "$@" --set-gtid-purged=OFF ;; esac
@@ -58,6 +71,26 @@ clear_way() {
   done
 }
 
+prepare() {
+  connect
+  [ -z "$HIVEMIND_DUMP_PROGRAMS" ] || may_create_programs ||
+    fail "user $user may not create the triggers and functions in the dump: $PROGRAMS"
+  # The server refuses this to a user who could not create the database again after it is dropped.
+  printf '%s\n' "$HIVEMIND_DUMP_DATABASES" | sed -n 's/^..*$/CREATE DATABASE IF NOT EXISTS &;/p' | run
+  others=$(printf '%s\n' "$HIVEMIND_DUMP_DEFINERS" | while IFS= read -r name; do [ "$name" = "$user" ] || printf ' %s' "$name"; done)
+  [ -z "${others# }" ] || is_super || warn "the triggers, views and routines of$others now belong to user $user"
+}
+
+repair() {
+  connect
+  [ "$user" != root ] || ask 'SET GLOBAL read_only = OFF'
+}
+
+# Only a user with SUPER may create objects in the name of another, such as those of root's init scripts.
+take_over() {
+  if is_super; then cat; else LC_ALL=C sed -E '/^(\/\*!5|CREATE )/s/DEFINER=`([^`]|``)*`(@`([^`]|``)*`)?/DEFINER=CURRENT_USER/'; fi
+}
+
 restore() {
   connect
   start="DO GET_LOCK('$LOCK', 0);" end=
@@ -67,7 +100,7 @@ restore() {
   fi
   clear_way </dev/null >/dev/null 2>&1 &
   clearer=$! status=0
-  { echo "$start"; cat; } | run --comments --max-allowed-packet=1G >/dev/null || status=$?
+  { echo "$start"; take_over; } | run --comments --max-allowed-packet=1G >/dev/null || status=$?
   kill $clearer
   [ -z "$end" ] || ask "$end"
   exit $status

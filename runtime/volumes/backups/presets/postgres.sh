@@ -4,6 +4,8 @@
 # clients never see half of a restore, and one that fails or is cut off leaves the databases as they were.
 
 OWN='^hivemind_(restored|replaced)_[0-9]+$'
+OPEN=hivemind.open_databases
+LOADER=hivemind_restore
 
 ask() { psql -X -w -q -A -t -v ON_ERROR_STOP=1 -d template1 "$@" </dev/null; }
 
@@ -119,10 +121,33 @@ SQL
   drop_own
 }
 
+# A cut between the two commits of the exchange leaves the databases closed. The setting says which were open before.
+clean_up() {
+  psql -X -w -q -v ON_ERROR_STOP=1 -d template1 >/dev/null <<SQL
+SELECT format('ALTER DATABASE %I ALLOW_CONNECTIONS true', datname) FROM pg_database
+  WHERE NOT datallowconn AND oid::text = ANY (string_to_array(current_setting('$OPEN', true), ',')) \\gexec
+$(drop_own)
+ALTER DATABASE template1 RESET $OPEN;
+SQL
+}
+
+repair() {
+  connect
+  # The server goes on with a statement whose client is gone.
+  while [ -n "$(ask -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '$LOADER'")" ]; do
+    sleep 1
+  done
+  clean_up
+}
+
+prepare() {
+  repair
+  ask -c CHECKPOINT
+}
+
 restore() {
   connect
-  if ! psql -X -w -q -v ON_ERROR_STOP=1 -d template1 >/dev/null; then
-    drop_own | psql -X -w -q -d template1
-    exit 1
-  fi
+  ask -c "ALTER DATABASE template1 SET $OPEN = '$(ask -c "SELECT string_agg(oid::text, ',') FROM pg_database WHERE datallowconn")'"
+  PGAPPNAME=$LOADER psql -X -w -q -v ON_ERROR_STOP=1 -d template1 >/dev/null
+  clean_up
 }

@@ -24,6 +24,19 @@ read_file() {
     sed -n "s/^[[:space:]]*$1[[:space:]][[:space:]]*[\"']\{0,1\}\(.*[^\"'[:space:]]\).*/\1/p" "$HIVEMIND_REDIS_CONFIG" | tail -n 1
 }
 
+# Prints the value of the option $1 in the variables that the images' entrypoints add to the server's command.
+read_flag() (
+  wanted=$1
+  set -f
+  set -- ${VALKEY_EXTRA_FLAGS:-} ${REDIS_EXTRA_FLAGS:-} ${REDIS_ARGS:-}
+  value=
+  while [ $# -gt 1 ]; do
+    [ "$1" != "$wanted" ] || value=$2
+    shift
+  done
+  printf %s "$value"
+)
+
 is_ready() {
   case $(ask PING 2>&1) in PONG | *NOAUTH*) ;; *) return 1 ;; esac
 }
@@ -32,14 +45,15 @@ is_loaded() { [ "$(ask PING 2>&1)" = PONG ]; }
 
 connect() {
   client=$(program valkey-cli redis-cli)
-  port=${HIVEMIND_REDIS_PORT:-$(read_file port)}
+  port=$(read_flag --port)
+  port=${port:-${HIVEMIND_REDIS_PORT:-$(read_file port)}}
   port=${port:-6379}
   given=${REDISCLI_AUTH:-${VALKEYCLI_AUTH:-}}
   unset REDISCLI_AUTH VALKEYCLI_AUTH
   await is_ready
   case $(ask PING 2>&1) in *NOAUTH*) ;; *) return ;; esac
   for password in "$(setting HIVEMIND_REDIS_PASSWORD)" "$(setting ${HIVEMIND_REDIS_VARIABLE:-})" "$(read_file requirepass)" \
-    "$(setting REDIS_PASSWORD)" "$(setting VALKEY_PASSWORD)" "$given"; do
+    "$(read_flag --requirepass)" "$(setting REDIS_PASSWORD)" "$(setting VALKEY_PASSWORD)" "$given"; do
     [ -n "$password" ] || continue
     export REDISCLI_AUTH="$password" VALKEYCLI_AUTH="$password"
     case $(ask PING 2>&1) in *NOAUTH*) ;; *) await is_loaded; return ;; esac
@@ -101,11 +115,31 @@ start_loader() {
 # Succeeds if section $1 of the server's INFO has the line $2.
 reports() { ask INFO "$1" | grep -q "^$2"; }
 
+is_idle() { reports persistence rdb_bgsave_in_progress:0; }
+
+is_master() { reports replication role:master; }
+
+repair() {
+  connect
+  if reports replication 'master_port:16[34]'; then
+    # A transfer that is under way ends by itself, with all of the dump or none of it.
+    await is_loaded
+    order REPLICAOF NO ONE
+  fi
+}
+
+prepare() {
+  repair
+  is_master || fail "the server is not ready, or a replica of another one: $(ask ROLE | head -n 3)"
+  if reports persistence aof_enabled:0; then
+    await is_idle
+    answer=$(ask SAVE)
+    [ "$answer" = OK ] || warn "an undo gets only what the server had saved before, since it cannot save now: $answer"
+  fi
+}
+
 restore() {
   connect
-  # A restore that was killed has left the server a replica of its loader.
-  reports replication role:master || reports replication 'master_port:16[34]' ||
-    fail "the server is not ready, or a replica of another one: $(ask ROLE | head -n 3)"
   make_folder
   cat >"$folder/dump.rdb"
   start_loader

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
+import trio
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus.model.network import Encryption, OverlayMode
 from runtime.network.overlay.plan import OverlayPlan, Peer
+from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.tunnel_probes import MAX_MISSES, PROBED_NODES, Length, TunnelProbes, probed_peers
 from tests.runtime.network.overlay.fakes import plan_of
 
@@ -88,3 +91,14 @@ def test_each_node_is_probed_by_as_many_as_it_probes(numbers: set[int]) -> None:
         assert len(chosen) == min(PROBED_NODES, len(subnets) - 1)
         probed.update(peer.node_id for peer in chosen)
     assert set(probed.values()) <= {min(PROBED_NODES, len(subnets) - 1)}
+
+
+@pytest.mark.parametrize(("answer_s", "is_reported"), [(0.1, True), (2.0, False)])
+async def test_only_a_prompt_daemon_points_to_the_tunnel(autojump_clock, answer_s: float, is_reported: bool) -> None:
+    async def ping(node_id: str) -> None:
+        await trio.sleep(answer_s)
+
+    prober, silent = Prober(_always, ping=ping), Mock()
+    with trio.move_on_after(60):
+        await prober._probe_nodes(Mock(plan=plan_of(2), mtu=1450, adjacent=()), silent, silent)
+    assert bool(prober.problems()) == is_reported

@@ -23,18 +23,30 @@ from consensus import commands as c
 from consensus.log.features import compute_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupRun, BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention
+from consensus.model.copy_record import DumpLoad
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
+from consensus.queries.undo import find_load, find_undo
 from runtime.engine.base import ContainerSpec
+from runtime.node import disks
 from runtime.volumes import sealing
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.commands import build_environment
+from runtime.volumes.backups.dump_contents import survey_mysql
 from runtime.volumes.backups.dump_format import DumpPacker, check_dump, unpack_dump
 from runtime.volumes.backups.dump_restores import DumpRestores, RestoreDumpRequest
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail, _Output
 from runtime.volumes.backups.names import list_candidates
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.results import ArchiveRefused, BackupStoreFailed, DumpFailed, StoredBackup, VolumeBusy
+from runtime.volumes.results import (
+    ArchiveRefused,
+    BackupMissing,
+    BackupStoreFailed,
+    DumpFailed,
+    StoredBackup,
+    VolumeBusy,
+    VolumeStorageFull,
+)
 from tests.runtime.volumes.hosts import Host, World
 from tests.support.waiting import wait_until_async
 
@@ -48,7 +60,15 @@ class Node:
         self.host, self.feed, self.folder, self.rows = host, host.world.feed, folder, folder / "rows"
         self.commands = DumpCommands(host.node_id, host.engine, lambda: self.feed.state)
         self.backups = VolumeBackups(host.data, state=lambda: self.feed.state, unseal=bytes, commands=self.commands)
-        self.restores = DumpRestores(self.backups, self.commands, host.provider)
+        self.restores = DumpRestores(
+            self.backups,
+            self.commands,
+            host.data,
+            host.provider,
+            fsm=self.feed.fsm,
+            proposer=host.world,
+            caught_up=trio.lowlevel.checkpoint,
+        )
         self.stderr, self.number, self.engine_id = StderrTail(), 0, ""
 
     def run_app(self, **settings: Any) -> None:
@@ -56,6 +76,11 @@ class Node:
         (task,) = self.feed.state.tasks.values()
         status = TaskStatus(state=TaskState.RUNNING, engine_id=self.engine_id)
         self.feed.accepted(c.ReportTasks("n1", [c.TaskReport(task.id, status)]))
+
+    def restart_app(self) -> None:
+        """As the leader and the agent, after a failed restore has brought the old data back."""
+        self.host.world.stop_apps()
+        self.run_app()
 
     def schedule(self, command: str = "cat rows", restore: str = "cat > new; mv new rows", **more: Any) -> None:
         here = f"cd {self.folder}; "
@@ -145,8 +170,9 @@ async def test_a_cancelled_dump_is_no_backup_and_excludes_a_restore_meanwhile(no
 
 async def test_a_restore_reports_the_status_and_stderr(node: Node) -> None:
     node.schedule(restore="echo no such table >&2; exit 4")
-    with pytest.raises(DumpFailed, match=r"status 4: no such table$"):
+    with pytest.raises(DumpFailed, match=r"status 4: no such table\. "):
         await node.restore(await node.make())
+    node.restart_app()
     node.schedule(restore="true")
     with pytest.raises(DumpFailed, match="before it has read the whole dump"):
         await node.restore(await node.make())
@@ -320,5 +346,104 @@ def test_the_dump_of_an_emptied_database_is_not_restored_unasked() -> None:
     ],
 )
 def test_the_settings_of_redis_are_found_in_its_command(command: list[str], found: dict[str, str]) -> None:
-    env = build_environment(Dump(preset="redis"), AppSpec(name="a", image="redis", command=command))
+    env = build_environment("redis", AppSpec(name="a", image="redis", command=command))
     assert env == {f"HIVEMIND_REDIS_{name}": value for name, value in found.items()}
+
+
+def test_the_error_of_a_dump_outlasts_the_statement_after_it() -> None:
+    stderr = StderrTail()
+    stderr.add(b"pg_dump: error: query failed: FATAL:  terminating connection\npg_dump: detail: Query was: ")
+    stderr.add(b"SELECT a, b\nFROM pg_catalog.pg_class\n" * 200)
+    assert stderr.explain("failed") == "failed: pg_dump: error: query failed: FATAL:  terminating connection"
+
+
+MYSQL = b"""-- MariaDB dump
+CREATE DATABASE /*!32312 IF NOT EXISTS*/ `my ``shop` /*!40100 DEFAULT CHARACTER SET utf8mb4 */;
+INSERT INTO `notes` VALUES ('\\nCREATE DATABASE `no` DEFINER=`nobody`@`%` TRIGGER');
+/*!50013 DEFINER=`clerk`@`%` SQL SECURITY DEFINER */
+/*!50003 CREATE*/ /*!50017 DEFINER=`root`@`localhost`*/ /*!50003 TRIGGER noted BEFORE INSERT ON orders */;;
+"""
+
+
+@given(st.integers(1, len(MYSQL)))
+def test_what_a_dump_of_mysql_has_is_found_in_any_pieces(size: int) -> None:
+    found = survey_mysql(MYSQL[at : at + size] for at in range(0, len(MYSQL), size))
+    wanted = {"DATABASES": "`my ``shop`", "DEFINERS": "clerk\nroot", "PROGRAMS": "yes"}
+    assert found == (len(MYSQL), {f"HIVEMIND_DUMP_{name}": value for name, value in wanted.items()})
+
+
+async def load_into_volume(node: Node, restore: str) -> tuple[str, Path]:
+    """Make a dump, and give the volume the row `today`. `restore` runs in the volume."""
+    data = await node.host.mount("v")
+    node.schedule(restore=f"cd {data}; {restore}")
+    name = await node.make()
+    (data / "today").touch()
+    return name, data
+
+
+async def test_a_restore_is_undone(node: Node) -> None:
+    name, _ = await load_into_volume(node, "rm today; cat > yesterday")
+    await node.restore(name)
+    assert await node.host.rows("v") == {"yesterday"}
+    (kept,) = node.feed.state.kept_copies
+    node.feed.accepted(c.UndoVolume("v", kept))
+    assert await node.host.rows("v") == {"today"}
+    assert not any(task.wanted for task in node.feed.state.tasks.values()), "its app restarts"
+
+
+async def test_a_restore_that_fails_halfway_brings_the_old_data_back(node: Node) -> None:
+    name, _ = await load_into_volume(node, "rm today; touch half; exit 1")
+    with pytest.raises(DumpFailed, match="has its data from before again"):
+        await node.restore(name)
+    assert await node.host.rows("v") == {"today"}
+    assert find_undo(node.feed.state, node.feed.state.volumes["v"]) is None, "no undo leads to the half"
+
+
+async def test_without_room_a_restore_says_so_and_is_refused_only_on_request(node: Node, monkeypatch: Any) -> None:
+    name, _ = await load_into_volume(node, "rm today; cat > yesterday; [ ! -e fail ]")
+    monkeypatch.setattr(disks, "measure", lambda path: disks.Disk(1 << 30, 1 << 20))
+    request = RestoreDumpRequest(schedule="s", backup=name, volume="v", app="app-v")
+    with pytest.raises(VolumeStorageFull, match="nothing was changed"):
+        await node.restores.restore(replace(request, require_undo=True))
+    assert await node.host.rows("v") == {"today"}
+    assert "was not kept" in (await node.restores.restore(request)).remark
+    with pytest.raises(DumpFailed, match="only a part"):
+        await node.restores.restore(request)
+    assert "restore-failed.v" in node.feed.state.alerts
+
+
+async def test_the_next_daemon_ends_a_restore_whose_daemon_was_killed(node: Node) -> None:
+    data, provider = await node.host.mount("v"), node.host.provider
+    (data / "today").touch()
+    load = DumpLoad(backup="b", app="app-v", undo_id=await node.host.data.keep("v", "the restore of b"))
+    (data / "today").rename(data / "half")
+    await provider.renew("v", await provider.engine_volume("v"), load)
+
+    async def has_ended() -> bool:
+        return find_load(node.feed.state, node.feed.state.volumes["v"]) is None
+
+    await wait_until_async(has_ended, 30)
+    assert await node.host.rows("v") == {"today"}
+
+
+async def test_a_backup_is_verified_and_a_damaged_or_missing_one_is_named(node: Node) -> None:
+    with_dump = {"passphrase_sealed": b"horse"}
+    for more in (with_dump, {"dump": None}):
+        node.schedule(**more)
+        path = node.folder / "s" / await node.make()
+        assert (await node.backups.verify("s")).name == path.name
+        path.write_bytes(path.read_bytes()[:-1])
+        with pytest.raises(ArchiveRefused, match=f"{path.name} is damaged"):
+            await node.backups.verify("s")
+    node.feed.accepted(c.TriggerBackup("s"), c.EndBackup("s", 1, stored="deleted-by-hand"))
+    with pytest.raises(BackupMissing, match=r"deleted-by-hand.* is not in the target"):
+        await node.backups.verify("s")
+
+
+async def test_backups_after_the_state_went_back_do_not_push_out_the_newer_ones(node: Node) -> None:
+    node.schedule()
+    newer = [await node.make() for _ in range(3)][-1]
+    run = BackupRun(number=2, node_id="n1", started_at_s=1.9e9)
+    made = await node.backups.make(node.feed.state.backup_schedules["s"], run)
+    assert (made.stored_number, node.list_files()) == (4, [newer, made.stored])
+    assert newer in node.feed.state.alerts["disk-reverted.n1"].message

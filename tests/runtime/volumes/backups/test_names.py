@@ -40,7 +40,29 @@ def test_retention_matches_a_simple_model(days: list[int], count: int | None, ag
     expected = {
         names[number]
         for place, (day, number) in enumerate(by_age)
-        if place > 0 and ((count is not None and place >= count) or (age_days is not None and 100 - day > age_days))
+        if (count is not None and place >= count) or (place >= 3 and age_days is not None and 100 - day > age_days)
     }
     assert gone == expected
     assert not gone & set(foreign)
+
+
+@settings(max_examples=60)
+@given(st.lists(st.sampled_from([0, 0, 3600, -3600, 365 * 86400, -365 * 86400]), min_size=1, max_size=12))
+def test_a_wrong_clock_neither_reorders_backups_nor_ages_them(errors_s: list[int]) -> None:
+    """One backup each minute, of which the first and the last have the right time."""
+    start_s, errors_s = 1.8e9, [0, *errors_s, 0]
+    names = [
+        backup_name(
+            "v",
+            began_s=start_s + 60 * number + error_s,
+            number=number,
+            compression="zstd",
+            sealed=False,
+            owner="abcdef",
+        )
+        for number, error_s in enumerate(errors_s)
+    ]
+    newest_first, now_s = backups_of("v", names), start_s + 60 * len(names)
+    assert [name.text for name in newest_first] == names[::-1]
+    assert not expired(newest_first, Retention(age="30m"), now_s)
+    assert expired(newest_first, Retention(count=2), now_s) == newest_first[2:]

@@ -86,6 +86,7 @@ async def node(tmp_path: Path) -> Node:
 async def spoil_and_restore(node: Node, name: str) -> None:
     (await node.directory() / "file").write_bytes(b"spoilt")
     found = await node.backups.restore("nightly", name, "v")
+    node.host.bind("v", found)
     assert (found.size_bytes, (await node.directory() / "file").read_bytes()) == (len(HELD), HELD)
 
 
@@ -450,3 +451,9 @@ def test_parts_allow_25_percent_more_than_expected() -> None:
         assert size * 10_000 >= expected * 1.25
     assert s3_store.part_bytes(0) == s3_store.part_bytes(100 * gib) == 16 << 20
     assert s3_store.part_bytes(10**18) * 10_000 < 5.1 * (1 << 40), "sparse files look larger than any object may be"
+
+
+async def test_an_endpoint_that_the_library_refuses_fails_only_its_backup():
+    store = S3Store(S3Target(bucket="backups", endpoint="http://xn--.test", access_key_id="id"), "secret", "nightly")
+    with pytest.raises(StoreError, match="endpoint"):
+        await store.stored()

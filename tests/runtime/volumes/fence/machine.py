@@ -19,6 +19,7 @@ from hivemind.orchestrator.volumes.leases import Leases
 from runtime import labels
 from runtime.agent import Agent
 from runtime.engine.base import VolumeState
+from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.interface import Enforced, FenceError, Timer
 from runtime.volumes.fence.keeper import FenceKeeper
 from runtime.volumes.results import VolumeUnreachable
@@ -163,7 +164,8 @@ class Machine:
         """Runs a daemon, and kills it at the end. `fsm`: its replica, if that is not the cluster's state."""
         common = {"node_id": NODE, "cluster_id": "c", "fsm": fsm or self.cluster.fsm, "engine": self.engine}
         common |= {"proposer": self, "caught_up": self._caught_up}
-        keeper = FenceKeeper(**common, kernel=self.kernel, ask=self._ask, obstacle=obstacle)
+        grants = Grants(common["node_id"], ask_leader=self._ask, ask_mirror=_refuse, measure_lags=dict)
+        keeper = FenceKeeper(**common, kernel=self.kernel, grants=grants, obstacle=obstacle)
         agent = Agent(**common, fences=keeper, now_s=trio.current_time)
         agent.volumes.engine_volume = self._find_volume
         agent._clean_volumes = trio.sleep_forever
@@ -173,3 +175,7 @@ class Machine:
             yield keeper
             nursery.cancel_scope.cancel()
         assert not any(fence.users for fence in self.kernel.fences)
+
+
+async def _refuse(node_id, request):
+    raise VolumeUnreachable(f"node {node_id} does not answer")

@@ -240,11 +240,11 @@ async def test_an_announced_restart_gets_a_long_lease_which_the_next_daemon_shor
         await trio.sleep(5)
         await keeper.extend(60)
         await trio.sleep(3)
-    await check_passes(machine.fence, 30)
+    await check_passes(machine.fence, 20)
     machine.answer_s = 60.0
     async with machine.daemon():
         await check_passes(machine.fence, 15)
-        assert (machine.cluster.group.long_lease_s, machine.status.message) == (60, "")
+        assert (machine.cluster.group.long_lease_s, machine.status.message) == (45, ""), "within max_loss"
         machine.answer_s = 0.0
         await trio.sleep(10)
         assert machine.cluster.group.long_lease_s == 0
@@ -298,14 +298,14 @@ async def test_a_container_that_cannot_be_fenced_disarms_its_group_and_a_brief_f
             assert machine.status.serves
 
 
-def test_the_replica_of_a_lost_writer_is_replaced_only_when_the_failover_begins():
+def test_the_replica_of_a_lost_writer_gets_a_successor_only_when_the_failover_begins():
     cluster = make_copied()
     before = [task.id for task in cluster.tasks("db")]
     cluster.set_status(NODE, NodeStatus.LOST)
     assert [task.id for task in cluster.tasks("db")] == before
     cluster.accepted(c.BeginFailover(cluster.group.id, cluster.group.epoch))
     cluster.settle()
-    assert [task.node_id for task in cluster.tasks("db")] == [None]
+    assert {task.node_id for task in cluster.tasks("db")} == {NODE, None}
 
 
 async def test_a_replica_that_no_fence_holds_starts_only_when_its_group_is_no_longer_armed(autojump_clock):

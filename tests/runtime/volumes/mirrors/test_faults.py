@@ -138,7 +138,7 @@ async def test_a_power_cut_after_any_step_leaves_one_whole_round(tmp_path, btrfs
 
 
 async def test_the_age_covers_stalls_skewed_clocks_and_restarts(tmp_path, btrfs_pool, monkeypatch):
-    monkeypatch.setattr(rounds, "time", SimpleNamespace(time=lambda: time.time() + 86400))
+    monkeypatch.setattr(rounds, "clock", SimpleNamespace(now_s=lambda: time.time() + 86400))
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)

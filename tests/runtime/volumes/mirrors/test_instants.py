@@ -93,11 +93,11 @@ async def test_busy_volumes_are_of_one_instant(btrfs_pool, running, count, monke
 
 
 async def test_containers_are_frozen_on_a_kernel_whose_snapshots_share_no_commit(btrfs_pool, running, monkeypatch):
-    def snapshot_in_turn(sources, name):
-        for source in sources:
-            btrfs.snapshot(source.subvolume, source.folder / name, read_only=True)
-            before = (source.subvolume / "count").read_text()
-            while running.is_set() and (source.subvolume / "count").read_text() == before:
+    def snapshot_in_turn(pairs):
+        for subvolume, path in pairs:
+            btrfs.snapshot(subvolume, path, read_only=True)
+            before = (subvolume / "count").read_text()
+            while running.is_set() and (subvolume / "count").read_text() == before:
                 os.sched_yield()
 
     monkeypatch.setattr(instants, "_snapshot_together", snapshot_in_turn)

@@ -8,14 +8,17 @@ from functools import partial
 
 import pytest
 import trio
+import zstandard
 
 from consensus import commands as c
+from consensus.model.volume import Volume
 from consensus.model.volume_group import Mirror
-from runtime.volumes.directories import replace_by_snapshot, replace_contents
+from runtime.volumes.directories import replace_contents
 from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeNotHere
 from tests.runtime.volumes.mirrors.machines import come_to_rest, count_written, open_site, read_tree, until
+from tests.runtime.volumes.test_folder_sync import write
 
 MIB = 1 << 20
 
@@ -205,21 +208,51 @@ async def test_a_copy_without_a_record_is_kept(tmp_path, btrfs_pool):
         assert [path.read_text() for path in b.root.glob("volumes/*/data/row")] == ["only here"]
 
 
-async def test_a_rollback_reaches_the_mirror_as_a_small_increment(tmp_path, btrfs_pool):
+async def test_a_rollback_and_its_undo_reach_the_mirror_as_small_increments(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
         fill(data)
-        btrfs.snapshot(data, a.root / "before", read_only=False)
+        done = await a.host.data.copy("data", "before")
+        snapshot = Volume(name="before", created_at_s=2.0, node_id="a", cloned_from="data", snapshot=True)
+        site.world.feed.accepted(c.CreateVolume(snapshot, done.engine_name))
         (data / "later").write_text("later")
         (data / "small").write_text("damaged")
         site.arrange(a, b)
         await a.deliver(b)
 
-        await trio.to_thread.run_sync(replace_by_snapshot, data, a.root / "before")
-        # It gets the inode number that `later` had.
-        (data / "other").write_text("other")
+        async def check_increment(text):
+            assert site.group.mirrors == (Mirror("b", current=False),), "it must not take over with the former data"
+            data = await a.host.mount("data")
+            # It gets the inode number that `later` had.
+            (data / "other").write_text(text)
+            link = await a.get_link(b)
+            first = await until(lambda: link.delivered)
+            assert not first.is_full
+            assert first.size_bytes < MIB // 10
+            await a.deliver(b)
+            assert read_tree(b.find_copy()) == read_tree(data)
+            assert (b.find_copy() / "small").read_text() == text
 
-        assert 0 < (await a.deliver(b)).size_bytes < MIB // 10
-        assert read_tree(b.find_copy()) == read_tree(data)
-        assert (b.find_copy() / "small").read_text() == "one"
+        site.world.stop_apps()
+        a.host.bind("data", await a.host.data.copy("before", "data"))
+        await check_increment("one")
+        site.world.feed.accepted(c.UndoVolume("data", *site.world.state.kept_copies))
+        await check_increment("damaged")
+        assert [copy.reason for copy in site.world.state.kept_copies.values()] == ["replaced"]
+
+
+async def test_the_record_of_a_sync_outlasts_a_failover_and_stays_out_of_backups(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        (a, b), local = await site.add("ab"), tmp_path / "local"
+        await site.create(a)
+        # So many that the record has several parts.
+        write(local, {f"page-{number}": str(number) for number in range(300)})
+        await a.host.sync("data", local)
+        site.arrange(a, b)
+        await a.deliver(b)
+        await site.fail_over(a, b)
+        write(local, {"page-1": "edited"})
+        report = await b.host.sync("data", local)
+        assert (report.copied, report.conflicts) == (["page-1"], [])
+        assert b"trusted." not in zstandard.ZstdDecompressor().decompressobj().decompress(await b.host.backup("data"))

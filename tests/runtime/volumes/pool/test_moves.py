@@ -14,7 +14,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.queries.volume_groups import find_group, is_in_pool
 from runtime.engine.base import ContainerSpec, Mount
-from runtime.volumes import folder_sync, pool_moves
+from runtime.volumes import pool_moves, sync_base
 from runtime.volumes.pool import quotas
 from runtime.volumes.pool_moves import PoolMoves, is_worth_another_pass
 from runtime.volumes.results import VolumeBusy
@@ -72,7 +72,7 @@ async def await_end(host):
 
 async def test_the_volumes_arrive_together_with_the_last_writes_and_the_old_copies_go(host):
     world, folders = host.world, [await host.mount(name) for name in NAMES]
-    folder_sync._locate_base(folders[0]).write_bytes(b"base")
+    sync_base.write_base(folders[0], b"base")
     line = host.data.line("data")
     async with moving(host):
         await reach(world, lambda group: group.is_stopping)
@@ -90,7 +90,7 @@ async def test_the_volumes_arrive_together_with_the_last_writes_and_the_old_copi
     assert [await host.rows(name) for name in NAMES] == [{"monday", "last"}] * 2
     assert all(is_in_pool(world.state, name) for name in NAMES)
     assert (quotas.read_usage(data).limit_bytes, host.data.line("data")) == (8 * MIB, line)
-    assert folder_sync._locate_base(data).read_bytes() == b"base"
+    assert sync_base.read_base(data) == b"base"
     assert not world.state.kept_copies
     assert not [folder for folder in folders if folder.exists()]
     assert not os.listdir(host.pool.root / "tmp")

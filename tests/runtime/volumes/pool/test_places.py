@@ -166,3 +166,41 @@ def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tm
     note, problem = (findings.pool("/data/pool", found, has_data=has_data) for has_data in (False, True))
     assert (note.level, problem.level) == ("note", "problem")
     assert "reached over the network" in note.text
+
+
+async def test_a_folder_of_btrfs_that_is_mounted_alone_gets_a_file(btrfs_pool, tmp_path):
+    """`btrfs receive` refuses increments there."""
+    folder, mounted = (await btrfs_pool()).root / "volumes", tmp_path / "mounted"
+    mounted.mkdir()
+    await trio.run_process(["mount", "--bind", folder, mounted])
+    try:
+        assert [StoragePool(each / "pool").examine().kind for each in (folder, mounted)] == ["path", "file"]
+    finally:
+        with trio.CancelScope(shield=True):
+            await trio.run_process(["umount", mounted])
+
+
+@pytest.mark.soak
+async def test_a_pool_that_was_full_has_room_for_small_files(btrfs_pool, monkeypatch):
+    monkeypatch.setattr(pool_module, "CHECK_S", 0.1)
+    monkeypatch.setattr(pool_module, "_UPKEEP_S", 0.1)
+    pool = await btrfs_pool(Growth(headroom_bytes=768 * MIB, reserve_bytes=64 * MIB, max_bytes=768 * MIB))
+    files = []
+    with pytest.raises(OSError, match="No space"):  # noqa: PT012
+        while True:
+            files.append(pool.root / f"volumes/{len(files)}")
+            files[-1].write_bytes(bytes(MIB))
+    os.sync()
+    for file in set(files) - set(files[::4]):
+        file.unlink(missing_ok=True)
+    os.sync()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pool.run)
+        with trio.fail_after(120):
+            while shutil.disk_usage(pool.root).total - btrfs.count_allocated(pool.root) < 96 * MIB:  # noqa: ASYNC110
+                await trio.sleep(0.1)
+        for number in range(60_000):
+            (pool.root / f"volumes/small-{number}").write_bytes(bytes(1500))
+            if number % 100 == 0:
+                await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()

@@ -177,9 +177,10 @@ async def test_a_copy_from_a_snapshot_is_made_once_has_the_limit_and_is_kept_wit
 async def test_a_size_is_a_limit_that_survives_a_restore_and_follows_the_volume(world, host):
     create(world, size="32Mi")
     await host.write("data", "row")
-    data, small = await host.mount("data"), await host.backup("data")
+    small = await host.backup("data")
     assert await list_alerts(world, host) == []
     await host.restore("data", small)
+    data = await host.mount("data")
     assert btrfs.is_subvolume(data)
     assert fill(data / "large", 64 * MIB) == errno.EDQUOT
     (alert,) = await list_alerts(world, host)

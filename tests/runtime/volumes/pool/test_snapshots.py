@@ -5,18 +5,14 @@ import io
 import os
 from pathlib import Path
 
-import msgspec
 import pytest
-from msgspec.structs import replace
 
-from api.formats.compose.loader.loading import Folder
 from consensus import commands as c
 from consensus.model.copy_record import is_pooled
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
-from hivemind.deploying.folder_archives import index_folder
 from runtime.engine.errors import EngineError
 from runtime.volumes import update_snapshots
 from runtime.volumes.archive import read_archive
@@ -25,7 +21,7 @@ from runtime.volumes.results import VolumeBusy
 from runtime.volumes.update_snapshots import SnapshotTaker
 from tests.consensus.apply.test_update_snapshot import begin_migration
 from tests.runtime.volumes.hosts import World, pieces_of
-from tests.runtime.volumes.test_folder_sync import pack, read, write
+from tests.runtime.volumes.test_folder_sync import read, write
 from tests.support.pools import MIB
 
 MOUNTS = [VolumeMount("data", "/data")]
@@ -65,7 +61,9 @@ async def test_snapshots_clones_and_rollbacks_copy_no_data_and_keep_the_limit(ho
 
     done = await host.data.copy("before", "data")
 
-    assert (done.files, done.engine_name) == (1, "")
+    assert done.files == 1
+    host.bind("data", done)
+    data = await host.mount("data")
     assert btrfs.read_info(data).parent_uuid == btrfs.read_info(snapshot).uuid
     assert quotas.read_usage(data).limit_bytes == 32 * MIB
     assert sorted(os.listdir(data.parent)) == ["data", "volume.json"]
@@ -131,10 +129,7 @@ async def test_a_kept_copy_in_the_pool_is_read_and_restored(host, btrfs_pool, tm
 async def test_a_folder_is_synced_into_a_pooled_volume_and_not_into_its_snapshot(host, tmp_path):
     async def sync(files):
         write(tmp_path / "local", files)
-        index = replace(index_folder(Folder(tmp_path / "local")), read_only=True)
-        members = {index.entries[path].content: text.encode() for path, text in read(tmp_path / "local").items()}
-        archive = pack({"index.json": msgspec.json.encode(index), **members})
-        await host.data.sync("data", pieces_of(archive.read()), dry_run=False)
+        await host.sync("data", tmp_path / "local", read_only=True)
 
     data = await host.mount("data")
     write(data, {"monday": None})
@@ -223,3 +218,13 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
     else:
         await stranger.take_due(hook.id, [])
         assert [await host.rows(name) for name in list_snapshots(host)] == [{"monday"}]
+
+
+async def test_a_new_limit_reaches_a_volume_that_was_made_from_a_kept_copy(host):
+    host.bind("data", await host.data.restore("data", pieces_of(await host.backup("data"))))
+    (kept,) = host.world.state.kept_copies
+    host.world.feed.accepted(c.RestoreKeptCopy(kept, "old"))
+    old = await host.mount("old")
+    host.world.feed.accepted(c.SetVolumePolicy(VolumePolicy(volume="old"), size="16Mi"))
+    await host.clean()
+    assert quotas.read_usage(old).limit_bytes == 16 * MIB

@@ -1,0 +1,107 @@
+"""Resets the connections that a floating address had at a holder that has died.
+
+They would otherwise hang for as long as their clients only wait. The holder tells the other candidates of its open
+connections, and its successor makes each client send a packet, which its own kernel answers with a reset.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable, Collection, Iterable
+
+import structlog
+import trio
+
+from runtime.addresses.services import ADDRESS_CONNECTIONS, OpenConnections
+from runtime.container_access import GatewayError
+from runtime.network.nft.conntrack import list_tcp_flows
+from runtime.network.nft.resets import tickle
+from runtime.network.packets import Endpoint
+from runtime.peers.nodes import Nodes
+
+log = structlog.get_logger()
+
+_PERIOD_S = 1.0
+_MOST_SHARE = 0.02
+"""Of a core, for reading the kernel's connections. A busy holder therefore reports less often."""
+_MOST_CONNECTIONS = 10_000
+_PAUSES_S = (0.0, 1.0, 2.0, 4.0)
+"""Before each attempt: routers learn of the new holder a moment after it has the address."""
+
+
+class Takeovers:
+    """Serves ADDRESS_CONNECTIONS.
+
+    Args:
+        list_held: returns the addresses that this node has now.
+        list_others: returns the ids of the other candidates for an address.
+        is_handed_over: whether the former holder of an address still serves its connections.
+    """
+
+    def __init__(
+        self,
+        nodes: Nodes,
+        *,
+        list_held: Callable[[], Collection[str]],
+        list_others: Callable[[str], Iterable[str]],
+        is_handed_over: Callable[[str], bool],
+    ) -> None:
+        self._nodes = nodes
+        self._list_held = list_held
+        self._list_others = list_others
+        self._is_handed_over = is_handed_over
+        self._known: dict[str, list[tuple[Endpoint, Endpoint]]] = {}
+        nodes.serve(ADDRESS_CONNECTIONS, self._note)
+
+    async def _note(self, report: OpenConnections) -> None:
+        # While both nodes have the address, the connections may be this node's own by now.
+        if report.address not in self._list_held():
+            self._known[report.address] = report.connections
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        told: dict[tuple[str, str], OpenConnections] = {}
+        async with trio.open_nursery() as nursery:
+            while True:
+                held, pause_s = self._list_held(), _PERIOD_S
+                for key in [key for key in told if key[0] not in held]:
+                    del told[key]
+                for address in held:
+                    if (inherited := self._known.pop(address, [])) and not self._is_handed_over(address):
+                        nursery.start_soon(_reset, address, inherited)
+                    began_s = trio.current_time()
+                    report = await trio.to_thread.run_sync(_read_connections, address)
+                    pause_s = max(pause_s, (trio.current_time() - began_s) / _MOST_SHARE)
+                    for node_id in self._list_others(address):
+                        if told.get((address, node_id)) != report:
+                            told[address, node_id] = report
+                            nursery.start_soon(self._tell, node_id, report, told)
+                await trio.sleep(pause_s)
+
+    async def _tell(self, node_id: str, report: OpenConnections, told: dict[tuple[str, str], OpenConnections]) -> None:
+        try:
+            await self._nodes.call(node_id, ADDRESS_CONNECTIONS, report)
+        except GatewayError as error:
+            told.pop((report.address, node_id), None)
+            log.debug("connections_not_told", node=node_id, reason=str(error))
+
+
+def _read_connections(address: str) -> OpenConnections:
+    parsed = ipaddress.ip_address(address)
+    try:
+        flows = list_tcp_flows(parsed.version == 6, mentioning=[parsed.packed])
+    except OSError as error:
+        log.debug("connections_not_read", address=address, reason=str(error))
+        flows = []
+    pairs = sorted((flow.client, flow.server) for flow in flows if flow.server[0] == str(parsed))
+    return OpenConnections(address, pairs[:_MOST_CONNECTIONS])
+
+
+async def _reset(address: str, connections: list[tuple[Endpoint, Endpoint]]) -> None:
+    log.info("connections_reset", address=address, count=len(connections))
+    try:
+        for pause_s in _PAUSES_S:
+            await trio.sleep(pause_s)
+            await trio.to_thread.run_sync(tickle, connections)
+    except OSError as error:
+        log.warning("connections_not_reset", address=address, reason=str(error))

@@ -1,0 +1,26 @@
+"""Raises the errors of disks and archives as those of a volume."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from runtime.volumes.archive import ArchiveError
+from runtime.volumes.results import ArchiveRefused, VolumeError, VolumeStorageFull
+
+_DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
+
+
+@contextmanager
+def disk_errors(name: str) -> Iterator[None]:
+    try:
+        yield
+    except ArchiveError as error:
+        raise ArchiveRefused(f"volume {name!r}: {error}") from error
+    except OSError as error:
+        if error.errno in _DISK_FULL:
+            raise VolumeStorageFull(
+                f"no room on disk for volume {name!r}{f' (at {error.filename})' if error.filename else ''}"
+            ) from error
+        raise VolumeError(f"volume {name!r}: {error}") from error

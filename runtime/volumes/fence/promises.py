@@ -1,0 +1,96 @@
+"""A mirror's promises not to be promoted, on which its writer serves while no leader renews the lease.
+
+A writer needs the promise of every node that could take its place. A mirror gives none once it knows of a failover, and
+lets itself be promoted only when its last promise has ended. So two writers stay impossible without a majority. The
+idea is that of Patroni's failsafe mode.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+
+import trio
+from msgspec.structs import replace
+
+from consensus.log.features import WRITERS_STAY_UP
+from consensus.model.volume_group import CLOCK_RATIO, LEASE_S
+from consensus.store.state import State
+from runtime.peers.nodes import Nodes
+from runtime.volumes.mirrors.services import (
+    MIRROR_STATUS,
+    PREPARE,
+    PROMISE,
+    MirrorStatus,
+    PrepareRequest,
+    PromiseRequest,
+)
+from runtime.volumes.results import VolumeBusy
+
+_LENGTH_S = LEASE_S * CLOCK_RATIO
+
+
+class Promises:
+    """Serves the calls that promises concern. `report` and `prepare` handle MIRROR_STATUS and PREPARE otherwise."""
+
+    def __init__(
+        self,
+        nodes: Nodes,
+        get_state: Callable[[], State],
+        *,
+        report: Callable[[list[str]], Awaitable[dict[str, MirrorStatus]]],
+        prepare: Callable[[PrepareRequest], Awaitable[dict[str, str]]],
+    ) -> None:
+        self._node_id = nodes.node_id
+        self._get_state = get_state
+        self._report_rounds = report
+        self._prepare_rounds = prepare
+        self._is_current = False
+        # The previous daemon may have promised in its last moment.
+        self._inherited_until_s = trio.current_time() + _LENGTH_S
+        self._until_s: dict[str, float] = {}
+        """By the key of a volume, which it keeps when its group is formed anew."""
+        nodes.serve(PROMISE, self._promise)
+        nodes.serve(MIRROR_STATUS, self._report)
+        nodes.serve(PREPARE, self._prepare)
+
+    def begin(self) -> None:
+        """Note that the replica has caught up. Before, it may lack a failover that the previous daemon has served."""
+        self._is_current = True
+
+    async def _promise(self, request: PromiseRequest) -> list[str]:
+        state, promised = self._get_state(), []
+        if not self._is_current or state.feature_level < WRITERS_STAY_UP:
+            return []
+        keys = {key for group in state.volume_groups.values() for key in group.keys.values()}
+        now_s = trio.current_time()
+        self._until_s = {key: until_s for key, until_s in self._until_s.items() if key in keys or until_s > now_s}
+        for group_id, epoch in request.epochs.items():
+            group = state.volume_groups.get(group_id)
+            if group is not None and (group.writer, group.epoch) == (request.node_id, epoch) and not group.failover:
+                self._until_s |= dict.fromkeys(group.keys.values(), now_s + _LENGTH_S)
+                promised.append(group_id)
+        return promised
+
+    def _measure_rest_s(self, key: str) -> float:
+        return self._until_s.get(key, self._inherited_until_s) - trio.current_time()
+
+    async def _report(self, keys: list[str]) -> dict[str, MirrorStatus]:
+        rounds, state = await self._report_rounds(keys), self._get_state()
+        if state.feature_level < WRITERS_STAY_UP:
+            return rounds
+        failing = {key for group in state.volume_groups.values() if group.failover for key in group.keys.values()}
+        return {
+            key: replace(status, promised_s=self._measure_rest_s(key) if key in failing else _LENGTH_S)
+            for key, status in rounds.items()
+        }
+
+    async def _prepare(self, request: PrepareRequest) -> dict[str, str]:
+        state = self._get_state()
+        if request.failover:
+            group = state.volume_groups.get(request.group)
+            if group is None or group.failover is None or group.failover.id != request.failover:
+                raise VolumeBusy(f"node {self._node_id} does not know of this failover")
+            if max(map(self._measure_rest_s, group.keys.values()), default=-math.inf) > 0:
+                raise VolumeBusy(f"node {group.writer} may still serve on the word of node {self._node_id}")
+        return await self._prepare_rounds(request)

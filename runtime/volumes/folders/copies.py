@@ -1,0 +1,87 @@
+"""This node's copies of volumes of type `folder`: one volume of the engine for each version that containers mount.
+
+The cluster has the files on two other nodes, or here in its registry. So a copy can go when no container uses it.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+from collections import defaultdict
+from contextlib import suppress
+from pathlib import Path
+
+import structlog
+import trio
+
+from consensus import durable
+from consensus.model.copy_record import unique_name
+from consensus.model.volume import Volume
+from runtime import labels
+from runtime.engine.base import Engine, VolumeState
+from runtime.engine.errors import EngineError, InvalidSpec, VolumeInUse, VolumeNotFound
+from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.folders.store import FolderStore
+from runtime.volumes.results import VolumeBusy, VolumeError
+
+log = structlog.get_logger()
+
+SPARED_S = 300.0
+"""How long a copy stays for the container that has asked for it. An engine would create a missing volume, empty."""
+
+
+class FolderCopies:
+    def __init__(self, engine: Engine, store: FolderStore, *, cluster_id: str, node_id: str) -> None:
+        self._engine = engine
+        self._store = store
+        self._ids = cluster_id, node_id
+        self._labels = {**labels.own_labels(cluster_id, node_id), labels.FOLDER: "yes"}
+        self._locks: dict[str, trio.Lock] = defaultdict(trio.Lock)
+        self._asked_at_s: dict[str, float] = {}
+        self._asked = trio.Event()
+
+    async def provide(self, volume: Volume) -> VolumeState:
+        """Return the engine's volume with the newest files. Raises VolumeBusy until it has them, and EngineError."""
+        if (version := self._store.find_version(volume)) is None:
+            raise VolumeBusy(f"waits for the files of volume {volume.name!r}, which `hivemind stack deploy` sends")
+        name = unique_name(*self._ids, volume.name, version.digest)
+        async with self._locks[name]:
+            self._asked.set()
+            found = await self._engine.create_volume(name, labels=self._labels, options={})
+            directory = Path(found.path)
+            if not os.access(directory, os.R_OK | os.W_OK | os.X_OK):
+                raise InvalidSpec(
+                    f"volume {volume.name}: to unpack its files, the daemon must run as root on the engine's machine"
+                )
+            whole = directory.parent / ".hivemind-whole"
+            try:
+                if not whole.exists():
+                    await self._store.unpack(volume, version, directory)
+                    with disk_errors(volume.name):
+                        await trio.to_thread.run_sync(durable.write, whole, b"")
+            except VolumeError as error:
+                raise VolumeBusy(f"waits for its files: {error}") from error
+            self._asked_at_s[name] = trio.current_time()
+        return found
+
+    async def run(self) -> None:
+        """Remove unused copies until cancelled."""
+        while True:
+            self._asked = trio.Event()
+            if not await self.remove_unused():
+                await self._asked.wait()
+            await trio.sleep(SPARED_S)
+
+    async def remove_unused(self, spared_s: float = SPARED_S) -> bool:
+        """Remove the copies without containers, and return whether any may be left."""
+        try:
+            found = await self._engine.list_volumes(self._labels)
+            for name in (volume.name for volume in found):
+                async with self._locks[name]:
+                    if trio.current_time() - self._asked_at_s.get(name, -math.inf) >= spared_s:
+                        with suppress(VolumeInUse, VolumeNotFound):
+                            await self._engine.remove_volume(name)
+        except EngineError as error:
+            log.info("folder_copies_not_removed", reason=str(error))
+            return True
+        return bool(found)

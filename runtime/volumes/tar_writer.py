@@ -1,0 +1,197 @@
+"""Writes the files of a directory as a tar, while programs change them. It blocks, so call it in a worker thread.
+
+The tar is in POSIX.1-2001 (pax) format, with names relative to the directory and numeric owners. Extended attributes
+and holes are in the forms of GNU tar, which libarchive, Python and Docker read, too.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import tarfile
+from collections.abc import Callable, Iterator, Mapping
+
+from runtime.volumes.attributes import attributes
+
+ATTRIBUTE = "SCHILY.xattr."
+"""Begins the keywords of extended attributes in pax headers."""
+WARNING = "hivemind-warning: "
+"""Begins the pax comment of a tar's last member if something was amiss."""
+LEAST_HOLES_BYTES = 64 * 1024
+_PIECE_BYTES = 256 * 1024
+_NAMED_FILES = 5
+_CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ENXIO)
+"""The errors of a file that was deleted, or replaced by one of another kind, since its directory was listed."""
+_TYPES = {
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+    stat.S_IFIFO: tarfile.FIFOTYPE,
+    stat.S_IFCHR: tarfile.CHRTYPE,
+    stat.S_IFBLK: tarfile.BLKTYPE,
+}
+"""Sockets are useless without their process."""
+
+
+class TarWriter:
+    """Passes one tar of the directory `root` to `write`."""
+
+    def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
+        self._root = root
+        self._write = write
+        self._linked: dict[tuple[int, int], str] = {}
+        self._shrunk: list[str] = []
+        self._sparse_files = 0
+
+    def write_all(self) -> str:
+        """Write the tar, and return a warning, or "". Files that are deleted meanwhile are left out.
+
+        Raises OSError with the name of the file, and the errors of `write`.
+        """
+        waiting = ["."]
+        while waiting:
+            name = waiting.pop()
+            try:
+                below = self._add(f"{self._root}{name[1:]}", name)
+            except OSError as error:
+                raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
+            waiting.extend(f"{name}/{each}" for each in reversed(below))
+        if warning := self._describe_shrunk():
+            # A header needs a member, and every reader takes a directory twice.
+            top = _describe(".", os.stat(self._root), attributes(self._root))
+            top.pax_headers = {**top.pax_headers, "comment": WARNING + warning}
+            self._write(_encode(top))
+        self._write(bytes(2 * tarfile.BLOCKSIZE))
+        return warning
+
+    def _describe_shrunk(self) -> str:
+        if not self._shrunk:
+            return ""
+        names = ", ".join(repr(name.removeprefix("./")) for name in self._shrunk[:_NAMED_FILES])
+        more = len(self._shrunk) - _NAMED_FILES
+        return (
+            f"{names}{f' and {more} more' if more > 0 else ''} shrank during the backup, which has zeros in place of"
+            " the missing end; a volume in the storage pool is backed up as of one instant"
+        )
+
+    def _add(self, path: str, name: str) -> list[str]:
+        """Add a file or a directory, and return the names in the directory."""
+        descriptor: int | None = None
+        try:
+            try:
+                status = os.lstat(path)
+                if stat.S_ISREG(status.st_mode):
+                    descriptor = not_followed(path, os.O_RDONLY)
+                    status = os.fstat(descriptor)
+                if stat.S_ISSOCK(status.st_mode):
+                    return []
+                member = _describe(name, status, attributes(path))
+                below = sorted(os.listdir(path)) if member.isdir() else []
+                member.linkname = os.readlink(path) if member.issym() else ""
+            except OSError as error:
+                if error.errno not in _CHANGED and not (error.errno == errno.EINVAL and not os.path.islink(path)):
+                    raise
+                return []
+            if status.st_nlink > 1 and not member.isdir():
+                first = self._linked.setdefault((status.st_dev, status.st_ino), name)
+                if first != name:
+                    member.type, member.linkname = tarfile.LNKTYPE, first
+            if member.isreg() and descriptor is not None:
+                self._add_contents(member, descriptor, status)
+            else:
+                self._write(_encode(member))
+            return below
+        finally:
+            if descriptor is not None:
+                os.close(descriptor)
+
+    def _add_contents(self, member: tarfile.TarInfo, descriptor: int, status: os.stat_result) -> None:
+        name, parts = member.name, [(0, status.st_size)]
+        if status.st_size - status.st_blocks * 512 < LEAST_HOLES_BYTES:
+            member.size = status.st_size
+            self._write(_encode(member))
+        else:
+            parts = list(_find_data(descriptor, status.st_size))
+            self._sparse_files += 1
+            self._write(_encode_sparse(member, parts, status.st_size, self._sparse_files))
+        has_shrunk = False
+        for start, size in parts:
+            for at in range(start, start + size, _PIECE_BYTES):
+                wanted = min(_PIECE_BYTES, start + size - at)
+                data = b""
+                while len(data) < wanted and not has_shrunk:
+                    more = os.pread(descriptor, wanted - len(data), at + len(data))
+                    data, has_shrunk = data + more, not more
+                self._write(data.ljust(wanted, b"\0"))
+        self._write(bytes(-sum(size for _, size in parts) % tarfile.BLOCKSIZE))
+        if has_shrunk:
+            self._shrunk.append(name)
+
+
+def not_followed(path: str, flags: int) -> int:
+    """Open a file, but follow no symbolic link: a container could have put one there, to a file outside its volume."""
+    try:
+        return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
+    except OSError as error:
+        if error.errno == errno.ELOOP:
+            raise FileNotFoundError(errno.ENOENT, "replaced by a symbolic link", path) from error
+        raise
+
+
+def _describe(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> tarfile.TarInfo:
+    """Return a header without the owner's names, which may mean other users on another machine."""
+    member = tarfile.TarInfo(name)
+    member.type, member.mode = _TYPES[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode)
+    member.uid, member.gid, member.mtime = status.st_uid, status.st_gid, status.st_mtime_ns // 10**9
+    if member.ischr() or member.isblk():
+        member.devmajor, member.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
+    # tarfile encodes text with escaped bytes as binary.
+    headers = {
+        ATTRIBUTE + key.replace("%", "%25").replace("=", "%3D"): value.decode("utf-8", "surrogateescape")
+        for key, value in given.items()
+    }
+    seconds, fraction_ns = divmod(abs(status.st_mtime_ns), 10**9)
+    if fraction_ns:
+        headers["mtime"] = f"{'-' if status.st_mtime_ns < 0 else ''}{seconds}.{fraction_ns:09}"
+    member.pax_headers = headers
+    return member
+
+
+def _encode(member: tarfile.TarInfo) -> bytes:
+    return member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
+
+
+def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
+    """Yield the start and the size of each part of a file that is no hole. The last one is empty, and at its end."""
+    at = 0
+    while at < size:
+        try:
+            start = os.lseek(descriptor, at, os.SEEK_DATA)
+            end = os.lseek(descriptor, start, os.SEEK_HOLE)
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            break
+        # GNU tar expects whole blocks, which a file that grows need not have.
+        start -= start % tarfile.BLOCKSIZE
+        at = min(size, max(end, start + 1) + -max(end, start + 1) % tarfile.BLOCKSIZE)
+        if start < at:
+            yield start, at - start
+    yield size, 0
+
+
+def _encode_sparse(member: tarfile.TarInfo, parts: list[tuple[int, int]], size: int, number: int) -> bytes:
+    """Return the headers and the map of a file with holes, in version 1.0 of GNU tar's format."""
+    layout = "".join([f"{len(parts)}\n", *(f"{start}\n{length}\n" for start, length in parts)]).encode()
+    layout += bytes(-len(layout) % tarfile.BLOCKSIZE)
+    marks = {"major": "1", "minor": "0", "name": member.name, "realsize": str(size)}
+    member.pax_headers = {**member.pax_headers, **{f"GNU.sparse.{key}": text for key, text in marks.items()}}
+    member.name = f"./GNUSparseFile.0/{number}"
+    headers = bytearray(_encode(member))
+    # The size goes into the last block, also from 8 GiB on: tarfile misreads a pax size beside the map.
+    block, stored = len(headers) - tarfile.BLOCKSIZE, len(layout) + sum(length for _, length in parts)
+    headers[block + 124 : block + 136] = b"%011o\0" % stored if stored < 8**11 else b"\x80" + stored.to_bytes(11, "big")
+    headers[block + 148 : block + 156] = b" " * 8
+    headers[block + 148 : block + 155] = b"%06o\0" % sum(headers[block:])
+    return bytes(headers) + layout

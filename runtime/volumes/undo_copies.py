@@ -1,0 +1,107 @@
+"""Copies a volume that containers use, before a dump or a client's folder changes it, for `volume undo`.
+
+A volume in the storage pool gets a snapshot. Another one is copied file by file, the last time with its containers
+frozen, so that a database recovers from the copy as from a power cut.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import structlog
+import trio
+
+from consensus.commands import KeepForUndo
+from consensus.model.copy_record import copy_id, is_pooled
+from consensus.model.quantity import size_text
+from consensus.queries.undo import can_undo, get_undo_s
+from runtime.engine.base import Engine, VolumeState
+from runtime.node import disks
+from runtime.volumes.archive import contents
+from runtime.volumes.mirrors.freezer import find_switches, freeze
+from runtime.volumes.pool import btrfs
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.sync_base import copy_base
+from runtime.volumes.tree_copy import TreeCopy
+
+log = structlog.get_logger()
+
+LONGEST_FREEZE_S = 10.0
+MOST_SYNCED_BYTES = 256 << 20
+"""A larger volume outside the pool is not copied at each deploy, for files that only earlier deploys have written."""
+
+
+class UndoCopies:
+    """Methods raise OSError and EngineError."""
+
+    def __init__(self, engine: Engine, provider: VolumeProvider) -> None:
+        self._engine = engine
+        self._provider = provider
+
+    async def explain_lack(self, found: VolumeState, *, is_load: bool, is_routine: bool = False) -> str:
+        """Return why the live copy `found` cannot be kept; "" if it can.
+
+        Args:
+            is_load: a database is about to load a dump, for which it may need its size once more.
+            is_routine: only files of earlier deploys are about to be replaced.
+        """
+        state, pool = self._provider.state(), self._provider.pool
+        if not can_undo(state):
+            return "not all nodes are upgraded yet"
+        if not get_undo_s(state):
+            return "the setting volumes.undo_s is 0"
+        is_instant = await _is_instant(found)
+        if is_instant and not is_load:
+            return ""
+        size_bytes = (await trio.to_thread.run_sync(contents, Path(found.path))).size_bytes
+        if is_routine and size_bytes > MOST_SYNCED_BYTES:
+            return (
+                f"it has {size_text(size_bytes)} and is not in the storage pool, and only deployed files are replaced"
+            )
+        disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure(Path(found.path))
+        needed_bytes = size_bytes * (is_load + (not is_instant))
+        if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
+            return f"that needs {size_text(needed_bytes)} and a reserve, and node {self._provider.node_id} has {disk}"
+        return ""
+
+    async def fill(self, name: str, found: VolumeState, engine_name: str) -> bool:
+        """Create `engine_name` as a copy of `found`. Returns whether its files are certainly of one instant."""
+        source = Path(found.path)
+        if await _is_instant(found):
+            # Pages that a program has only mapped are not in a snapshot otherwise.
+            await trio.to_thread.run_sync(btrfs.sync, source)
+            target = Path((await self._provider.create_from(name, engine_name, source, like=name)).path)
+            is_exact = True
+        else:
+            target = Path((await self._provider.create_copy(name, engine_name, like=name)).path)
+            is_exact = await self._copy_files(found, target)
+        await trio.to_thread.run_sync(copy_base, source, target)
+        return is_exact
+
+    async def _copy_files(self, found: VolumeState, target: Path) -> bool:
+        copy = TreeCopy(Path(found.path), target, checkpoint=trio.from_thread.check_cancelled)
+        await trio.to_thread.run_sync(copy.update)
+        switches = await trio.to_thread.run_sync(find_switches, await self._engine.list({}), [found.name])
+        began_s = trio.current_time()
+        async with freeze(switches, LONGEST_FREEZE_S):
+            is_exact = await trio.to_thread.run_sync(copy.update)
+            is_exact &= not switches or trio.current_time() - began_s < LONGEST_FREEZE_S
+        await trio.to_thread.run_sync(os.sync)
+        return is_exact
+
+    async def record(self, name: str, found: VolumeState, engine_name: str, cause: str, *, is_sync: bool) -> str:
+        """Have the cluster record the filled copy, and return its id. Raises VolumeBusy."""
+        node_id = self._provider.node_id
+        await self._provider.record(
+            name,
+            KeepForUndo(
+                volume=name, node_id=node_id, source=found.name, engine_name=engine_name, cause=cause, is_sync=is_sync
+            ),
+        )
+        log.info("volume_kept_for_undo", volume=name, cause=cause, engine_name=engine_name)
+        return copy_id(engine_name)
+
+
+async def _is_instant(found: VolumeState) -> bool:
+    return is_pooled(found.name) and not await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))

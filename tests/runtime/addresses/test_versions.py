@@ -1,0 +1,34 @@
+"""Other versions of keepalived accept the configuration. `--programs-of trixie` runs any test with Debian 13's."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from runtime.addresses import vrrp
+from runtime.addresses.keepalived import KeepalivedError, check_program
+from tests.lab.engines import why_no_releases
+from tests.support.debian_programs import link_program
+
+
+def test_no_script_is_behind_a_linked_folder(tmp_path):
+    instance = vrrp.Instance(address="192.0.2.1", router_id=1, interface="eth0", source="192.0.2.2")
+    programs = [Path(path) for path in re.findall(r'script "(\S+)', vrrp.render_config([instance], tmp_path))]
+    assert programs
+    assert all(program.parent == program.parent.resolve() for program in programs)
+
+
+@pytest.mark.keepalived
+@pytest.mark.soak
+@pytest.mark.parametrize("suite", ["trixie", "forky"])
+async def test_the_probe_finds_a_configuration_that_is_refused(suite, tmp_path, monkeypatch):
+    if reason := why_no_releases():
+        pytest.skip(reason)
+    link_program(suite, "keepalived", tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    await check_program()
+
+    (tmp_path / "bin").symlink_to(vrrp._SHELL.parent)
+    monkeypatch.setattr(vrrp, "_SHELL", tmp_path / "bin/sh")
+    with pytest.raises(KeepalivedError, match="refuses its configuration"):
+        await check_program()

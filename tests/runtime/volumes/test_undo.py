@@ -1,0 +1,127 @@
+"""The copies that are kept for an undo: which order makes them, and when they go."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus import commands as c
+from consensus.model.copy_record import DumpLoad
+from consensus.model.node import ConditionKind, NodeCondition
+from consensus.model.volume import Volume
+from consensus.queries.undo import MOST_COPIES, find_undo
+from hivemind.orchestrator import undo_copies as expiry
+from runtime.volumes import undo_copies
+from tests.runtime.volumes.hosts import World, pieces_of
+from tests.runtime.volumes.test_folder_sync import read, write
+
+WEEK_S = 7 * 86400
+
+
+@pytest.fixture
+async def host(tmp_path):
+    world = World(tmp_path)
+    host = world.join("a")
+    world.feed.accepted(c.CreateVolume(Volume(name="v", created_at_s=1.0)))
+    await host.write("v", "monday")
+    return host
+
+
+async def restore(host, archive):
+    host.bind("v", await host.data.restore("v", pieces_of(archive)))
+    return find_undo(host.world.state, host.world.state.volumes["v"])
+
+
+def undo(host):
+    state = host.world.state
+    host.world.feed.accepted(c.UndoVolume("v", find_undo(state, state.volumes["v"]).id))
+
+
+def list_ending(host, after_s=0.0):
+    state = host.world.state
+    now_s = max(copy.kept_at_s for copy in state.kept_copies.values()) + after_s
+    return [command.copy_id for command in expiry.plan(state, now_s)[0]]
+
+
+async def test_a_restore_is_undone_and_so_is_the_undo(host):
+    archive = await host.backup("v")
+    await host.write("v", "tuesday")
+    await restore(host, archive)
+    await host.clean()
+    (kept,) = host.world.state.kept_copies.values()
+    assert (kept.size.files, await host.rows("v"), dict(host.world.state.alerts)) == (2, {"monday"}, {})
+    undo(host)
+    assert await host.rows("v") == {"monday", "tuesday"}
+    undo(host)
+    assert await host.rows("v") == {"monday"}
+
+
+async def test_a_sync_that_replaces_files_is_undone_and_the_next_one_copies_them_again(host, tmp_path):
+    local = tmp_path / "local"
+    write(local, {"page": "first"})
+    assert (await host.sync("v", local, overwrite=["page"])).kept == "", "it has replaced nothing"
+    write(local, {"page": "second"})
+    assert "`hivemind volume undo v" in (await host.sync("v", local)).kept
+    undo(host)
+    assert read(await host.mount("v")) == {"monday": "monday", "page": "first"}
+    assert (await host.sync("v", local)).copied == ["page"]
+
+
+async def test_a_large_volume_is_copied_only_for_files_that_containers_have_written(host, tmp_path, monkeypatch):
+    monkeypatch.setattr(undo_copies, "MOST_SYNCED_BYTES", 1)
+    local = tmp_path / "local"
+    for text in ("first", "second"):
+        write(local, {"page": text})
+        report = await host.sync("v", local, overwrite=["page"] * (text == "first"))
+    assert ("not kept" in report.kept, len(host.world.state.kept_copies)) == (True, 0)
+    write(local, {"monday": "mine"})
+    await host.sync("v", local, overwrite=["monday"])
+    undo(host)
+    assert read(await host.mount("v"))["monday"] == "monday"
+
+
+async def test_a_copy_expires_unless_it_may_be_all_that_is_left(host):
+    world, kept = host.world, await restore(host, await host.backup("v"))
+    assert (list_ending(host, WEEK_S - 1), list_ending(host, WEEK_S)) == ([], [kept.id])
+    world.lose("a")
+    assert (list_ending(host, WEEK_S), world.accepts(c.ExpireKeptCopy(kept.id))) == ([], False)
+    host = world.bring_back(host)
+    world.feed.accepted(c.ExpireKeptCopy(kept.id))
+    await host.clean()
+    assert len(host.copies()) == 1
+
+
+async def test_data_on_a_lost_node_never_expires_and_an_undo_returns_to_it(host):
+    world, other = host.world, host.world.join("b")
+    world.lose("a")
+    world.feed.accepted(c.ResetVolume("v"))
+    await other.write("v", "tuesday")
+    host = world.bring_back(host)
+    await host.clean()
+    assert list_ending(host, 100 * WEEK_S) == []
+    undo(host)
+    assert await host.rows("v") == {"monday"}
+    assert list_ending(host, 100 * WEEK_S) == []
+
+
+async def test_many_restores_keep_the_oldest_and_the_newest_and_a_full_disk_only_the_newest(host):
+    archive = await host.backup("v")
+    kept = [(await restore(host, archive)).id for _ in range(MOST_COPIES + 2)]
+    assert list_ending(host) == sorted(kept[1:3])
+    full = NodeCondition(kind=ConditionKind.DISK_FULL, message="full", since_s=1.0)
+    host.world.feed.accepted(c.ReportConditions("a", host.world.state.nodes["a"].boot_id, (full,)))
+    assert list_ending(host) == sorted(kept[:-1])
+
+
+async def test_the_copies_go_with_their_volume(host):
+    await restore(host, await host.backup("v"))
+    host.world.feed.accepted(c.DeleteVolume("v"))
+    await host.clean()
+    assert (host.copies(), dict(host.world.state.kept_copies)) == ({}, {})
+
+
+async def test_neither_an_undo_nor_the_expiry_cuts_a_restore(host):
+    kept = await host.data.keep("v", "the restore of b")
+    load = DumpLoad(backup="b", app="db", undo_id=kept)
+    await host.provider.renew("v", await host.provider.engine_volume("v"), load)
+    assert not host.world.accepts(c.UndoVolume("v", kept))
+    assert list_ending(host, WEEK_S) == []
