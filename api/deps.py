@@ -5,7 +5,6 @@ Reads use the replica, and changes the proposer. What only one node has, such as
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 
@@ -16,6 +15,7 @@ from api.interfaces.exports import ExportGateway
 from api.interfaces.installer import Installer
 from api.interfaces.tracing import NoTracer, Tracer
 from api.interfaces.upkeep import ClusterUpkeep
+from consensus import clock
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate
 from consensus.model.image import ImageFound
@@ -32,6 +32,7 @@ from runtime.peers.nodes import Nodes
 from runtime.registry.messages import AnswerRegistry
 from runtime.scanning.gateway import ScanGateway
 from runtime.user_urls import Network, UserUrls
+from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
 
 # -- the cluster as this node sees it
@@ -326,6 +327,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     containers: ContainerGateway
     nodes: Nodes
     volumes: VolumeGateway
+    folders: FolderStore
     check_login: Callable[[str, str, str], Awaitable[None]]
     upkeep: ClusterUpkeep
     gossip_keys: GossipKeys
@@ -356,7 +358,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     static: Callable[[], Mapping[str, StaticFile]] = dict
     manual: Callable[[], Mapping[str, StaticFile]] = dict
     public_key_pin: Callable[[], str | None] = lambda: None
-    now_s: Callable[[], float] = time.time
+    now_s: Callable[[], float] = clock.now_s
     deploy_watch_s: float = 0.0
     previous_token_key: Callable[[], bytes | None] = lambda: None
     fingerprint_key: Callable[[], bytes] = lambda: b""

@@ -29,6 +29,7 @@ full git-lfs git-lfs
 full pebble pebble
 full lego lego
 full sqlite3 sqlite3
+full faketime faketime
 full systemd-analyze systemd
 full cloud-init cloud-init service
 full haproxy haproxy service

@@ -40,6 +40,9 @@ from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.steps import run_steps
 from consensus.store.state import State
 
+MOST_DEPTH = 4
+"""An operation may make operations of its own, as the deploy of a stack does, but none may do so without end."""
+
 
 class Operation(Struct, frozen=True, forbid_unknown_fields=True):
     """An operation of a batch.
@@ -87,8 +90,12 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
     return results
 
 
-async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = ()) -> list[Result]:
+async def run_atomically(
+    batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = (), last: AnyCommand | None = None
+) -> list[Result]:
     """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
+
+    `last` is a command of the request itself, which is applied after them, and has the last of the titles.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.
@@ -97,12 +104,15 @@ async def run_atomically(batch: Call, operations: Sequence[Operation], *, titles
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        outcome = await batch.submit_batch([(one.call, one.require_command()) for one in prepared], target=target)
+        parts = [(one.call, one.require_command()) for one in prepared]
+        if last is not None:
+            parts, target = [*parts, (batch, last)], f"{batch.target}, with {target}"
+        outcome = await batch.submit_batch(parts, target=target)
         if isinstance(outcome, Refusal):
             raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
         if not isinstance(outcome, Batched):
             raise TypeError(f"expected Batched as the outcome of a batch, got {type(outcome).__name__}")
-        for one, its_outcome in zip(prepared, outcome.outcomes, strict=True):
+        for one, its_outcome in zip(prepared, outcome.outcomes[: len(prepared)], strict=True):
             one.resume(its_outcome)
     return [one.result for one in prepared]
 
@@ -226,6 +236,8 @@ def _prepare(
     batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
 ) -> tuple[Route[Call], Call]:
     """Find the route of an operation, and authorise it. Raises ApiError."""
+    if batch.depth >= MOST_DEPTH:
+        raise InvalidRequest(f"expected operations that are nested {MOST_DEPTH} levels deep at most")
     parts = urlsplit(operation.path)
     match = batch.services.table.find(operation.method.upper(), parts.path)
     if match is None:
@@ -266,6 +278,7 @@ def _prepare(
         propose=propose,
         state_before=after,
     )
+    call.depth, call.warnings = batch.depth + 1, batch.warnings
     return route, call
 
 

@@ -13,7 +13,8 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission import image_checks
+from api.admission import image_checks, numbers
+from api.admission.data_placement import admit_placement
 from api.admission.host_access.admission import admit
 from api.admission.host_access.programs import Author
 from api.admission.pipeline_runs import admit_commit, admit_from_run, admit_variables
@@ -119,6 +120,8 @@ class Call:
         headers: by lowercase name.
         image_warnings: those of security policies about the images of the proposed commands.
         span: names the span of the request; "" if it is not traced.
+        warnings: about odd numbers. They are added to the answer, and the operations of a batch share them.
+        depth: in how many batches this operation is.
     """
 
     def __init__(
@@ -162,6 +165,8 @@ class Call:
         self._own_guard: Guard | None = None
         self.image_warnings: list[str] = []
         self.span = ""
+        self.depth = 0
+        self.warnings: list[str] = []
 
     @property
     def identity(self) -> Identity:
@@ -197,7 +202,11 @@ class Call:
         data = await self._read_body()
         self._has_large_body = len(data) > INLINE_BODY_BYTES
         decode = partial(bodies.decode, data, kind, answer=answer)
-        return await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
+        body = await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
+        # In a batch, the field alone would not say which object is meant.
+        name = getattr(body, "name", None) or next(iter(self.path.values()), "")
+        self.warnings += (f"{name}: {each}" if self.depth and name else each for each in numbers.judge_body(body))
+        return body
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
         """Refuse the problems of the body as `refuse_problems` does. A large body is checked in a thread."""
@@ -288,6 +297,8 @@ class Call:
     async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
         """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
         admit(self.state, self.author, command)
+        admit_placement(self.state, command)
+        self.warnings += numbers.judge_command(command)
         admit_from_run(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         admit_variables(self.state, self.author, command, self.now_s)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Protocol
 
 import trio
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from api.admission.pipeline_runs import authorise_request
@@ -169,7 +169,7 @@ class Dispatcher(Struct, frozen=True):
     async def _respond(self, call: Call) -> Reply:
         if not call.route.reads:
             with self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
-                return await render(await call.route.handler(call), call)
+                return await render(_add_warnings(await call.route.handler(call), call.warnings), call)
         if call.query.boolean("consistent"):
             await self._confirm()
         poll = LongPoll(call.query, call.deps.replica, self.services.closing)
@@ -239,6 +239,12 @@ class _Operation(Protocol):
     def place(self) -> Subject | None: ...
     @property
     def sifted(self) -> bool: ...
+
+
+def _add_warnings(answer: Response | Raw | Stream, warnings: Sequence[str]) -> Response | Raw | Stream:
+    if not warnings or not isinstance(answer, Response) or not isinstance(data := to_builtins(answer.data), dict):
+        return answer
+    return replace(answer, data={**data, "warnings": list(dict.fromkeys([*data.get("warnings", ()), *warnings]))})
 
 
 def take_namespace(route: Route[Call], query: Query) -> str | None:

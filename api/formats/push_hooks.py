@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from consensus.encoding.signature import sign_hex, sign_standard
-from consensus.model.pipeline import PipelineSpec
+from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 
 _HEX_SIGNATURES = ("x-forgejo-signature", "x-gitea-signature")
@@ -99,13 +99,13 @@ class Push(Struct, frozen=True):
     may_be_forced: bool = False
     before: str = ""
 
-    def may_drop_files(self, spec: PipelineSpec) -> bool:
+    def may_drop_files(self, pipeline: Pipeline) -> bool:
         """Return whether it may concern the pipeline's paths although its own commits do not."""
-        return self.may_be_forced and self.branch == spec.branch and bool(spec.triggers.paths)
+        return self.may_be_forced and self.branch == pipeline.spec.branch and bool(pipeline.triggers.paths)
 
-    def find_obstacle(self, spec: PipelineSpec) -> str:
+    def find_obstacle(self, pipeline: Pipeline) -> str:
         """Return why it begins no run; "" if it does. It may take long for thousands of files."""
-        triggers, tag = spec.triggers, self.commit.tag
+        spec, triggers, tag = pipeline.spec, pipeline.triggers, self.commit.tag
         if triggers.tags:
             return "" if tag and triggers.takes_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
         if self.branch != spec.branch:

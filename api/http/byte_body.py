@@ -8,7 +8,12 @@ from contextlib import AbstractAsyncContextManager
 from types import TracebackType
 from typing import Generic, TypeVar
 
+import structlog
+
 from api.http.closing import Closing
+from runtime.volumes.results import FAILURE_MARK, VolumeError
+
+log = structlog.get_logger()
 
 T = TypeVar("T")
 
@@ -55,7 +60,18 @@ class LongBody(ByteBody[T]):
 
 
 class Archive(LongBody[bytes]):
-    """An archive of any length."""
+    """An archive of any length. If it cannot be completed, the reason is sent before the response is aborted."""
 
     def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[bytes]], closing: Closing) -> None:
         super().__init__(pieces, bytes, closing)
+        self._failure: VolumeError | None = None
+
+    async def __anext__(self) -> bytes:
+        if self._failure is not None:
+            raise ConnectionAbortedError(str(self._failure))
+        try:
+            return await super().__anext__()
+        except VolumeError as error:
+            log.warning("archive_broken_off", reason=str(error))
+            self._failure = error
+            return FAILURE_MARK + str(error).encode(errors="backslashreplace")

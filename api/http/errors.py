@@ -29,6 +29,7 @@ import secrets
 from collections.abc import Callable, Mapping
 
 import structlog
+import trio
 from msgspec import Struct
 from werkzeug.exceptions import HTTPException
 
@@ -242,8 +243,15 @@ def translate_status(status: int) -> ApiError:
 def translate(error: BaseException) -> ApiError:
     """Return the error that the client gets.
 
-    An unexpected one is logged under an id, and the client gets only the id.
+    An unexpected one is logged under an id, and the client gets only the id. If a group has cancellations, the client
+    has left, and they are raised without its other errors.
     """
+    if isinstance(error, BaseExceptionGroup):
+        cancelled, others = error.split(trio.Cancelled)
+        if cancelled is not None:
+            if others is not None:
+                translate(others)
+            raise cancelled from None
     if isinstance(error, ApiError):
         return error
     if isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:

@@ -49,11 +49,16 @@ class Reply(Struct, frozen=True):
 
 
 class Message(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The result of a change: a message, and the `name` or `id` of the changed resource."""
+    """The result of a change: a message, and the `name` or `id` of the changed resource.
+
+    Attributes:
+        warnings: what the change does that may not be meant.
+    """
 
     name: str | None = None
     id: str | None = None
     message: str
+    warnings: list[str] = []
 
 
 class _Envelope(Struct, frozen=True, kw_only=True):

@@ -71,7 +71,7 @@ ALERT = Noun(
 
 
 async def acknowledge(call: Call) -> Response:
-    """Acknowledge an alert. The alert itself ends when its cause does."""
+    """Acknowledge an alert. The alert itself ends when its cause does; `disk-reverted` ends now."""
     alert_id = call.path["id"]
     await call.propose(AcknowledgeAlert(alert_id, call.identity.username))
     return Response(Message(id=alert_id, message="Alert acknowledged successfully"))

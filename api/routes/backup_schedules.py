@@ -29,7 +29,13 @@ from api.views.backup import (
     backup_schedule_item,
 )
 from api.views.fields import same_fields
-from consensus.commands import CreateBackupSchedule, DeleteBackupSchedule, TriggerBackup, UpdateBackupSchedule
+from consensus.commands import (
+    BeginVerification,
+    CreateBackupSchedule,
+    DeleteBackupSchedule,
+    TriggerBackup,
+    UpdateBackupSchedule,
+)
 from consensus.log.features import GUARDED_SERVERS
 from consensus.model.backup import (
     BackupSchedule,
@@ -64,7 +70,7 @@ class StoredItem(Struct, frozen=True):
 
 
 class StartedAnswer(Struct, frozen=True):
-    """The number of a started backup."""
+    """The number of a started backup or verification."""
 
     name: str
     number: int
@@ -201,6 +207,15 @@ async def run(call: Call) -> Response:
     return Response(StartedAnswer(short(name), outcome.number, "Backup started successfully"), status=201)
 
 
+async def verify_backup(call: Call) -> Response:
+    """Have the volume's node read the newest backup back whole. The schedule's `last_verification` gets the result."""
+    name = call.path["name"]
+    outcome = await call.propose(BeginVerification(name))
+    if not isinstance(outcome, BackupStarted):
+        raise InternalError(f"unexpected outcome of a verification: {type(outcome).__name__}")
+    return Response(StartedAnswer(short(name), outcome.number, "Verification started"), status=201)
+
+
 async def list_backups(call: Call) -> Response:
     """List the stored backups of a schedule, newest first."""
     schedule = _schedule(call)
@@ -273,6 +288,16 @@ ROUTES = (
         access=Access.OPERATE,
         permission="volumes:update",
         handler=run,
+        answer=StartedAnswer,
+        status=201,
+        subject=_SCHEDULE,
+    ),
+    Route(
+        method="POST",
+        path=_PATH + "/{name}/verify",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=verify_backup,
         answer=StartedAnswer,
         status=201,
         subject=_SCHEDULE,

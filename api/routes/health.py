@@ -187,9 +187,9 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach, known: Healt
         each for each in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)) if each[0] != cluster.node_id
     ]
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
-    status = "healthy" if words == {"healthy"} and not failing else "degraded"
+    is_whole = words == {"healthy"} and not failing and not state.list_alerts(AlertKind.POOL_FAILED)
     return HealthAnswer(
-        status="unhealthy" if stale or cluster.unfit else status,
+        status="unhealthy" if stale or cluster.unfit else "healthy" if is_whole else "degraded",
         components=components,
         alerts=AlertCounts(*(_count_alerts(state, reach, severity) for severity in severities)),
         node_id=cluster.node_id,

@@ -14,7 +14,7 @@ from api.formats.helm import hiding
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts
 from api.formats.helm.releases import SEE_VALUES, find_deployed_number, find_release_secret, load_revision
-from api.formats.helm.repositories import load_repositories, load_repository
+from api.formats.helm.repositories import list_repository_names, load_repository
 from api.formats.helm.sources import ChartSource, attempt, fetch_archive, render_chart
 from api.http.errors import ApiError
 from api.http.parameter import Kind, Parameter
@@ -102,18 +102,22 @@ async def search_charts(call: Call) -> Response:
     warnings: list[str] = []
     charts = call.services.get_shared(HelmCharts)
 
-    async def look(repository: ChartRepository) -> None:
+    if chosen is not None:
+        load_repository(call, chosen)
+
+    async def look(name: str) -> None:
         try:
+            repository = load_repository(call, name)
             versions = await attempt(charts.search(repository, search))
         except ApiError as error:
-            warnings.append(f"repository {repository.name}: {error.message.removeprefix('chart: ')}")
+            warnings.append(f"repository {name}: {error.message.removeprefix('chart: ')}")
             return
         # In a thread, because a large repository has 20,000 versions.
         found[repository.name] = await trio.to_thread.run_sync(_items, repository, versions)
 
     async with trio.open_nursery() as nursery:
-        for repository in load_repositories(call) if chosen is None else [load_repository(call, chosen)]:
-            nursery.start_soon(look, repository)
+        for name in list_repository_names(call.state) if chosen is None else [chosen]:
+            nursery.start_soon(look, name)
     answer = HelmChartsAnswer(charts=[each for name in sorted(found) for each in found[name]], warnings=warnings)
     return Response(answer)
 

@@ -47,7 +47,7 @@ class HelmRepositoryAnswer(HelmRepositoryItem, frozen=True, kw_only=True):
 
 def _item(state: State, name: str) -> HelmRepositoryItem:
     secret = find_repository_secret(state, name)
-    url = "" if secret is None else without_login(secret.labels["url"])
+    url = "" if secret is None else without_login(secret.labels.get("url", ""))
     return HelmRepositoryItem(name=name, url=url, is_oci=ChartRepository(url=url).is_oci)
 
 

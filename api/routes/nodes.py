@@ -20,6 +20,7 @@ from api.routes.lock_out import lock_out
 from api.views.node import SEE_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.model.node import Node, Taint
+from consensus.queries.leaving import describe_left_behind
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
@@ -160,7 +161,8 @@ async def leave(call: Call) -> Response:
     node = find(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()
-    return Response(Message(id=node.id, message="Node is draining and will leave the cluster"))
+    warnings = describe_left_behind(call.state, node.id)
+    return Response(Message(id=node.id, message="Node is draining and will leave the cluster", warnings=warnings))
 
 
 _NODE = Subject("nodes", "node_id")

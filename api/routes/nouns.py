@@ -65,6 +65,7 @@ from api.routes import (
     volume_copies,
     volume_data,
     volume_moves,
+    volume_undo,
     volumes,
 )
 
@@ -93,6 +94,7 @@ MODULES = (
     volume_copies,
     volume_data,
     volume_moves,
+    volume_undo,
     kept_copies,
     backup_schedules,
     secrets,

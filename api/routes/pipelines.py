@@ -199,6 +199,8 @@ async def create(call: Call) -> Response:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
     body = await call.place_new_row(await call.decode_body(PipelineBody))
     spec = _spec(call, body, body.namespace)
+    if spec.stack_config is not None and short(body.name) != body.namespace:
+        raise InvalidRequest(f"namespace: expected {short(body.name)!r}: with stack_config, it is the stack's name")
     row = Pipeline(
         name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call), owner=_owner(call, spec)
     )
@@ -321,7 +323,7 @@ async def receive_push(call: Call) -> Response:
         raise InvalidRequest(f"expected the event of a push: {error}") from None
     if push is None:
         return Response(PushAnswer(None, "Ignored: no push of a commit or a tag"), status=202)
-    reason = await trio.to_thread.run_sync(push.find_obstacle, pipeline.spec)
+    reason = await trio.to_thread.run_sync(push.find_obstacle, pipeline)
     if reason and await _may_ignore(call, pipeline, push):
         return Response(PushAnswer(None, f"Ignored: {reason}"), status=202)
     before = push.before if call.state.feature_level >= ORDERED_PUSHES else None
@@ -340,7 +342,7 @@ async def _may_ignore(call: Call, pipeline: Pipeline, push: push_hooks.Push) -> 
     A force push may have dropped files that the pipeline has built. Only the repository can tell, and git servers wait
     only seconds for a webhook. So a node compares the commits afterwards, and begins a run if they differ.
     """
-    if not (push.may_drop_files(pipeline.spec) and is_commit_id(pipeline.newest)):
+    if not (push.may_drop_files(pipeline) and is_commit_id(pipeline.newest)):
         return True
     node_id = choose_poller(call.state, pipeline)
     if not node_id:

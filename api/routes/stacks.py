@@ -25,9 +25,11 @@ from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
+from api.formats.compose.strangers import spare_strangers
+from api.formats.compose.volume_names import apply_volume_names
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
-from api.http.errors import InvalidRequest, NotFound
+from api.http.errors import Conflict, InvalidRequest, NotFound, translate
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
@@ -62,13 +64,16 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     Attributes:
         compose: the project in the form that ``docker compose config --format json`` prints.
         source: the files that it was read from. The cluster keeps them for the next change, encrypted.
-        prune: whether to delete the apps that are not in the project any more.
+        prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
+            project has none of the stack's services, and so is probably another one.
+        pull: whether to look up all tags again, so that services with a new image are updated.
         dry_run: whether to return the changes without making them.
     """
 
     compose: dict[str, Any]
     source: ComposeFiles | None = None
-    prune: bool = True
+    prune: bool | None = None
+    pull: bool = False
     dry_run: bool = False
 
 
@@ -132,15 +137,25 @@ async def deploy_stack(call: Call) -> Response:
     body = await call.decode_body(StackBody)
     name = parse_stack_name(call.path["stack_name"])
     # In a thread, because hundreds of services take longer than the event loop may be held.
-    objects = await trio.to_thread.run_sync(_wanted, body.compose, name, _traefik(call.state, name))
+    objects = await trio.to_thread.run_sync(_wanted, call.state, body.compose, name)
     if not (objects.apps or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
-    objects = replace(objects, starts=True)
+    objects = replace(objects, starts=True, pulls=body.pull)
+    objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
+    prune = body.prune is not False
     more, warnings = await plan_storage(call, name, body.source, external=objects.external)
-    done = await deploy(
-        call, name, objects, owner=Owner(LABEL, name), prune=body.prune, dry_run=body.dry_run, more=more
+    advice = (
+        f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
+        " with --prune to delete them, or give this project a name of its own"
     )
+    try:
+        done = await deploy(call, name, objects, owner=Owner(LABEL, name), prune=prune, dry_run=body.dry_run, more=more)
+    except* Conflict as errors:
+        if not strangers:
+            raise
+        raise Conflict(f"{translate(errors).message}; {advice}") from None
+    warnings += [advice] if strangers else []
     # Only now: the deploy has checked that the user may mount paths of nodes.
     warnings += await warn_of_node_paths(call, objects.apps.values())
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
@@ -162,12 +177,15 @@ def _traefik(state: State, stack: str) -> str:
     return ""
 
 
-def _wanted(compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
+def _wanted(state: State, compose: Mapping[str, Any], stack: str) -> Wanted:
     try:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"compose: {error}") from None
-    return translate_project(project, stack, proxy=proxy)
+    project, notes = apply_volume_names(state, project, stack)
+    wanted = translate_project(project, stack, proxy=_traefik(state, stack))
+    inactive = {("app", service.lower()) for service in project.inactive}
+    return replace(wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive)
 
 
 def parse_stack_name(text: str) -> str:

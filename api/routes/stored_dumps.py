@@ -12,7 +12,7 @@ from consensus.queries.dumps import map_apps
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.names import list_candidates, parse_name
 from runtime.volumes.gateway import RESTORE_DUMP, STORED
-from runtime.volumes.results import VolumeContents
+from runtime.volumes.results import LoadedDump
 
 
 def is_dump(spec: BackupSpec, backup: str | None) -> bool:
@@ -48,8 +48,8 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
 
 
 async def restore_dump(
-    call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None
-) -> tuple[str, VolumeContents]:
+    call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None, require_undo: bool
+) -> tuple[str, LoadedDump]:
     """Load a dump in the app that mounts `volume`. Returns the dump's name and size. Raises ApiError, VolumeError."""
     if spec.dump is None:
         raise Conflict(f"{backup} is a dump: give schedule {short(spec.name)!r} the commands that load it first")
@@ -65,5 +65,7 @@ async def restore_dump(
             f" one with `hivemind volume reset {short(volume.name)} -n {volume.namespace}`"
         )
     backup = backup or await choose_backup(call, spec, node_id)
-    request = RestoreDumpRequest(schedule=spec.name, backup=backup, volume=volume.name, app=app)
+    request = RestoreDumpRequest(
+        schedule=spec.name, backup=backup, volume=volume.name, app=app, require_undo=require_undo
+    )
     return backup, await call.deps.nodes.call(node_id, RESTORE_DUMP, request)

@@ -10,7 +10,7 @@ from msgspec import UNSET, Struct, UnsetType, structs
 
 from api.auth import grants
 from api.auth.access import Access, Need
-from api.dispatch.batch import Operation, run_atomically
+from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_list_route
 from api.http.errors import Conflict, NotFound, PermissionDenied
@@ -203,11 +203,12 @@ async def delete_tenant(call: Call) -> Response:
     tenant = call.require_row(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
     operations = list(deletions(call.state, tenant, volumes=volumes)) if cascade else []
+    command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes)
     if operations:
-        operations.append(Operation("DELETE", f"/tenants/{tenant.id}?cascade=true&volumes={str(volumes).lower()}"))
-        await run_atomically(call, operations, titles=[each.path.partition("?")[0] for each in operations])
+        titles = [*(each.path.partition("?")[0] for each in operations), f"/tenants/{tenant.id}"]
+        await run_atomically(call, operations, titles=titles, last=command)
     else:
-        await call.propose(DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes))
+        await call.propose(command)
     return Response(Message(id=tenant.id, message="Tenant deleted successfully"))
 
 

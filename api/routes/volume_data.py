@@ -1,7 +1,7 @@
 """The data of local volumes: usage, backup, restore, copies, snapshots and moves, through any node.
 
-Operations that replace a volume's data require that no container mounts it. Data that comes to another node, or in
-place of missing data, goes to a new copy there, and one command then makes that copy the volume's.
+Operations that replace a volume's data require that no container mounts it. The data goes to a new copy, and one
+command then makes that copy the volume's, and keeps the former one: see volume_undo.py.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from functools import partial
 import structlog
 from msgspec import Struct, field
 
+from api.admission.data_placement import may_hold, require_place
 from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.byte_body import Archive
@@ -27,11 +28,19 @@ from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
 from api.views.volume import VolumeItem, users_by_volume, volume_item
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.queries.copy_records import describe_absent, find_live_copy, list_blocking_users, records_copies
+from consensus.queries.copy_records import (
+    describe_absent,
+    find_live_copy,
+    list_blocking_users,
+    list_kept_copies,
+    records_copies,
+)
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.undo import can_undo, describe_keeping
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from runtime.volumes.folder_plan import SyncReport
@@ -45,7 +54,14 @@ from runtime.volumes.gateway import (
     FetchRequest,
     RestoreStoredRequest,
 )
-from runtime.volumes.results import ArrivedData, Compression, VolumeContents, VolumeError, VolumeUnreachable
+from runtime.volumes.results import (
+    ArrivedData,
+    Compression,
+    VolumeContents,
+    VolumeError,
+    VolumeStorageFull,
+    VolumeUnreachable,
+)
 
 log = structlog.get_logger()
 
@@ -77,11 +93,13 @@ class RestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         backup: the name of a stored backup, by default the newest.
+        require_undo: whether a dump is refused if the present data cannot be kept. By default the answer only says so.
     """
 
     schedule: str
     backup: str | None = None
     node: str | None = None
+    require_undo: bool | None = None
 
 
 class MoveBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,7 +116,7 @@ class DataAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def _find(call: Call) -> Volume:
+def find_local(call: Call) -> Volume:
     """Raises NotFound, Conflict."""
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
     if volume.type != "local":
@@ -112,6 +130,24 @@ def _require_node_id(volume: Volume) -> str:
     if volume.node_id is None:
         raise Conflict(f"volume {volume.name!r} has no data yet: no container has mounted it")
     return volume.node_id
+
+
+def find_schedule(call: Call, name: str) -> BackupSchedule:
+    """Return the schedule whose backups a request reads. Raises InvalidRequest, PermissionDenied."""
+    schedule = call.state.backup_schedules.get(call.resolve_key("backup_schedules", name))
+    if schedule is None:
+        raise InvalidRequest(f"schedule: there is no backup schedule {name!r}")
+    call.require(call.state.volumes[schedule.spec.volume].namespace)
+    return schedule
+
+
+def find_snapshot(call: Call, volume: Volume, name: str) -> Volume:
+    """Return the volume's snapshot of that name. Raises InvalidRequest."""
+    home = map_namespaces(call.state, "volumes")
+    snapshot = call.state.volumes.get(find_or_make_key(home, volume.namespace, short(name)))
+    if snapshot is None or not snapshot.is_snapshot_of(volume.name):
+        raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {name!r}")
+    return snapshot
 
 
 def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
@@ -147,7 +183,7 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
 
 async def usage(call: Call) -> Response:
     """Get the size of the data in a volume."""
-    volume = _find(call)
+    volume = find_local(call)
     node_id = _require_node_id(volume)
     contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     return Response(
@@ -173,7 +209,7 @@ def read_compression(call: Call) -> Compression:
 
 async def backup(call: Call) -> Stream:
     """Read the data of a volume as a compressed tar archive."""
-    volume = _find(call)
+    volume = find_local(call)
     compression = read_compression(call)
     pieces = call.deps.volumes.backup(_require_node_id(volume), volume.name, compression)
     call.note()
@@ -182,11 +218,11 @@ async def backup(call: Call) -> Stream:
 
 async def restore(call: Call) -> Response:
     """Replace the data of a volume by an archive."""
-    volume = _find(call)
+    volume = find_local(call)
     node_id = choose_data_node(call, volume, call.query.text("node"))
     _refuse_users(call, volume, node_id)
     fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
-    return await _restored(call, volume, node_id, fill, "Volume restored successfully")
+    return await _restored(call, volume, node_id, fill, "Volume restored successfully", "the restore of a file")
 
 
 async def sync(call: Call) -> Response:
@@ -195,10 +231,15 @@ async def sync(call: Call) -> Response:
     The body is a compressed tar archive with ``index.json``, which describes the folder, and the contents of the
     edited files, named by their SHA-256. `hivemind stack deploy` sends it.
     """
-    volume, dry_run = _find(call), call.query.boolean("dry_run")
+    volume, dry_run = call.require_row(call.state.volumes, "volume_name", "volume"), call.query.boolean("dry_run")
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
-    report = await call.deps.volumes.sync(_require_node_id(volume), volume.name, call.pieces, dry_run=dry_run)
+    if volume.type == "folder":
+        report = await call.deps.folders.sync(volume, call.pieces, dry_run=dry_run)
+    else:
+        report = await call.deps.volumes.sync(
+            _require_node_id(find_local(call)), volume.name, call.pieces, dry_run=dry_run
+        )
     if not (dry_run or report.conflicts):
         call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
     return Response(report)
@@ -209,43 +250,51 @@ async def restore_stored(call: Call) -> Response:
 
     An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must run.
     """
-    volume, body = _find(call), await call.decode_body(RestoreBody)
-    key = call.resolve_key("backup_schedules", body.schedule)
-    schedule = call.state.backup_schedules.get(key)
-    if schedule is None:
-        raise InvalidRequest(f"schedule: there is no backup schedule {body.schedule!r}")
-    call.require(call.state.volumes[schedule.spec.volume].namespace)
+    volume, body = find_local(call), await call.decode_body(RestoreBody)
+    schedule = find_schedule(call, body.schedule)
     node_id, backup = choose_data_node(call, volume, body.node), body.backup
     if is_dump(schedule.spec, backup):
-        backup, loaded = await restore_dump(call, schedule.spec, volume, node_id, backup)
-        return _done(call, volume.name, node_id, loaded, f"Dump {backup} restored")
+        backup, loaded = await restore_dump(call, schedule.spec, volume, node_id, backup, bool(body.require_undo))
+        return _done(call, volume.name, node_id, loaded, f"Dump {backup} restored. {loaded.remark}".removesuffix(". "))
     _refuse_users(call, volume, node_id)
     backup = backup or await choose_backup(call, schedule.spec, node_id)
-    fill = partial(call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(key, backup, volume.name))
-    return await _restored(call, volume, node_id, fill, f"Volume restored from {backup}")
+    fill = partial(
+        call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(schedule.name, backup, volume.name)
+    )
+    return await _restored(call, volume, node_id, fill, f"Volume restored from {backup}", f"the restore of {backup}")
 
 
 async def _restored(
-    call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[ArrivedData]], message: str
+    call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[ArrivedData]], message: str, cause: str
 ) -> Response:
-    note = describe_absent(call.state, volume)
+    """Fill a new copy, and make it the volume's. `cause` is that of `Undo`."""
+    note, before = describe_absent(call.state, volume), call.state.kept_copies
     async with _arriving(call, node_id, volume.name):
-        done = await fill()
+        try:
+            done = await fill()
+        except VolumeStorageFull as error:
+            raise VolumeStorageFull(
+                f"{error}, so nothing was changed: the new data needs room beside the present one."
+                f" `hivemind volume kept ls -n {volume.namespace}` lists earlier data that can be deleted"
+            ) from error
         if volume.node_id != node_id or done.engine_name:
-            await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name))
+            cause = cause if can_undo(call.state) else ""
+            await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
+    if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
+        note = f"The data from before is kept {describe_keeping(call.state, volume)}"
     return _done(call, volume.name, node_id, done, f"{message}. {note}" if note else message)
 
 
 async def reset_volume(call: Call) -> Response:
     """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
-    volume = _find(call)
+    volume = find_local(call)
     note = describe_absent(call.state, volume)
     await call.propose(ResetVolume(volume.name))
     return Response(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
 
 
 def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
-    """Return the node that has the data; if there is none or it is gone, the requested one, by default this one.
+    """Return the node that has the data; if there is none or it is gone, the requested one, by default any.
 
     Another node may also be requested while the data is missing.
 
@@ -256,24 +305,34 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
         raise InvalidRequest(f"node: there is no node {requested!r}")
     home = None if volume.node_id is None else nodes.get(volume.node_id)
     if home is None or home.status in (NodeStatus.LOST, NodeStatus.LEFT):
-        return requested or call.deps.cluster.node_id
+        node_id = requested or _choose_any_node(call, volume)
+        require_place(call.state, volume.namespace, node_id)
+        return node_id
     if requested is not None and requested != home.id:
         copy = find_live_copy(call.state, volume.name, home.id)
         if copy is not None and copy.status == "missing":
+            require_place(call.state, volume.namespace, requested)
             return requested
         raise Conflict(f"volume {volume.name!r} is on node {home.id}: move it to node {requested} first")
     return home.id
 
 
+def _choose_any_node(call: Call, volume: Volume) -> str:
+    """Return this node, or another one if this one is not for the volume's tenant."""
+    own = call.deps.cluster.node_id
+    ready = sorted(node.id for node in call.state.nodes.values() if node.schedulable)
+    return next((each for each in (own, *ready) if may_hold(call.state, volume.namespace, each)), own)
+
+
 async def clone(call: Call) -> Response:
     """Copy a volume to a new one on the same node."""
-    source, body = _find(call), await call.decode_body(CopyBody)
+    source, body = find_local(call), await call.decode_body(CopyBody)
     return await _copied(call, source, body, snapshot=False)
 
 
 async def take_snapshot(call: Call) -> Response:
     """Take a snapshot of a volume."""
-    source, body = _find(call), await call.decode_body(CopyBody)
+    source, body = find_local(call), await call.decode_body(CopyBody)
     if source.snapshot:
         raise Conflict(f"volume {source.name!r} is a snapshot already")
     if BEFORE_UPDATE in body.labels:
@@ -307,7 +366,7 @@ async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool)
 
 async def list_snapshots(call: Call) -> Response:
     """List the snapshots of a volume, oldest first."""
-    volume, state = _find(call), call.state
+    volume, state = find_local(call), call.state
     users = users_by_volume(state)
     snapshots = [
         state.volumes[key] for key in state.find(lookups.VOLUMES_BY_SOURCE, volume.name) if state.volumes[key].snapshot
@@ -318,11 +377,8 @@ async def list_snapshots(call: Call) -> Response:
 
 async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
-    volume, body = _find(call), await call.decode_body(RollbackBody)
-    home = map_namespaces(call.state, "volumes")
-    snapshot = call.state.volumes.get(find_or_make_key(home, volume.namespace, short(body.snapshot)))
-    if snapshot is None or not snapshot.is_snapshot_of(volume.name):
-        raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {body.snapshot!r}")
+    volume, body = find_local(call), await call.decode_body(RollbackBody)
+    snapshot = find_snapshot(call, volume, body.snapshot)
     node_id = _require_node_id(volume)
     _refuse_users(call, volume, node_id)
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
@@ -332,7 +388,8 @@ async def roll_back(call: Call) -> Response:
         fill = partial(
             call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, _require_node_id(snapshot), snapshot.name)
         )
-    return await _restored(call, volume, node_id, fill, f"Volume restored to snapshot {short(snapshot.name)}")
+    target = f"snapshot {short(snapshot.name)}"
+    return await _restored(call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}")
 
 
 async def move(call: Call) -> Response:
@@ -341,13 +398,14 @@ async def move(call: Call) -> Response:
     A volume in the storage pool moves while its apps run, with the volumes that are mounted together with it, and its
     move outlasts the request. No container may mount another volume.
     """
-    volume, body = _find(call), await call.decode_body(MoveBody)
+    volume, body = find_local(call), await call.decode_body(MoveBody)
     source = _require_node_id(volume)
     node = call.state.nodes.get(body.node)
     if node is None or node.status is not NodeStatus.READY:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
     if node.id == source:
         raise Conflict(f"volume {volume.name!r} is on node {source} already")
+    require_place(call.state, volume.namespace, node.id)
     if needs_handover(call.state, volume, node.id):
         return await _move_in_use(call, volume, node.id)
     _refuse_users(call, volume, node.id, other_way=suggest_pool(call.state, volume))

@@ -17,7 +17,7 @@ from consensus.model.namespace import short
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
-from consensus.store.anonymous_volumes import describe_loss
+from consensus.store.anonymous_volumes import describe_loss, describe_unused
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -42,6 +42,7 @@ async def warn_of_loss(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
             if (known := found.get((pinned(container.image, container.image_digest), spec.namespace))) is not None
         }
         key = find_or_make_key(map_namespaces(state, "apps"), spec.namespace, short(spec.name))
+        warnings.append(describe_unused(state, key, spec, paths))
         warnings.append(describe_loss(state, key, spec, paths, is_kept=state.feature_level >= ANONYMOUS_VOLUMES))
     return list(filter(None, warnings))
 

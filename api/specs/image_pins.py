@@ -3,7 +3,7 @@
 The digest is stored with the spec, so that all replicas run the same image, whenever and wherever they start. Images
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
 deployment, and in its hooks and variants. Scaling, restarts, rollbacks and deployments that change other settings keep
-the stored digest.
+the stored digest. So does a deploy of files that leaves an app as it is, unless it asks for `refresh`.
 
 An unreachable registry does not prevent a deploy. An image that the app already has keeps its digest; any other is
 deployed by its tag, which each node then resolves itself. The response says so in `warnings`.
@@ -91,6 +91,25 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
 
     `before`: the spec that is replaced; its digests serve if a registry fails.
     """
+    return _make_pins(*await _look_up(call, images, namespace), before)
+
+
+async def refresh(call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, is_for_all: bool) -> Pins:
+    """Look up the tags with `pull_policy: always` again, or all tags, so that a new image counts as a change."""
+    images: list[str] = []
+    for spec in specs:
+        named: list[WorkloadSpec | SideContainer] = [spec, *spec.side_containers]
+        chosen = {one.image for one in named if is_for_all or one.pull_policy == "always"}
+        images += filter(chosen.__contains__, list_unresolved_images(spec)) if chosen else ()
+    resolved, failures = await _look_up(call, images, namespace)
+    return Pins(
+        resolved, [f"no newer image of {image} was looked for: {why}" for image, why in sorted(failures.items())]
+    )
+
+
+async def _look_up(
+    call: Call, images: Iterable[str], namespace: str
+) -> tuple[dict[str, ImageFound], dict[str, ImageUnresolved]]:
     resolved: dict[str, ImageFound] = {}
     failures: dict[str, ImageUnresolved] = {}
 
@@ -109,7 +128,7 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
     if resolved and call.state.feature_level < FIELDS_SINCE[AppSpec, "image_digest"]:
         failures |= dict.fromkeys(resolved, ImageUnresolved("not all nodes are upgraded"))
         resolved = {}
-    return _make_pins(resolved, failures, before)
+    return resolved, failures
 
 
 def _make_pins(

@@ -93,7 +93,8 @@ def _warn_of_restart(state: State, volume: Volume, affected: Collection[str]) ->
     if volume.node_id is None or not can_have_pool(state, volume.node_id):
         return
     outside = [name for name in list_with_data(state, affected, volume.node_id) if not is_in_pool(state, name)]
-    apps = {short(task.app) for name in outside for task in list_active_users(state, name) if not task.run}
+    users = (task for name in outside for task in list_active_users(state, name))
+    apps = {short(task.app) for task in users if not task.run and task.node_id is not None}
     if apps:
         names = ", ".join(sorted(apps))
         yield f"the data moves into the storage pool of node {volume.node_id}, which restarts {names} once"

@@ -9,6 +9,7 @@ from api.views.fields import same_fields
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import (
     BackupResult,
+    BackupRun,
     BackupSchedule,
     BackupSpec,
     BackupTiming,
@@ -50,7 +51,7 @@ class ScheduleBody(BackupTiming, frozen=True, kw_only=True, omit_defaults=True, 
 
 
 class BackupResultItem(Struct, frozen=True, kw_only=True):
-    """The result of a backup.
+    """The result of a backup, or of a verification.
 
     Attributes:
         stored: the name of the stored backup.
@@ -78,6 +79,8 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
         status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
         failures: the number of failed backups since the last one that succeeded.
         skipped: the last backup that was left out, and why.
+        verification: the status of the last one, as `status`; null before the first.
+        verified_at: when the last verification has ended.
     """
 
     name: str
@@ -99,6 +102,8 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
     next_backup_at: str | None
     created_at: str
     updated_at: str
+    verification: str | None = None
+    verified_at: str | None = None
 
 
 class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
@@ -106,6 +111,7 @@ class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
 
     last: BackupResultItem | None
     spec: ScheduleBody
+    last_verification: BackupResultItem | None = None
 
 
 def _target_text(spec: BackupSpec) -> str:
@@ -115,12 +121,10 @@ def _target_text(spec: BackupSpec) -> str:
     return target.path
 
 
-def _status(schedule: BackupSchedule) -> str:
-    if schedule.running is not None:
+def _status(running: BackupRun | None, last: BackupResult | None) -> str | None:
+    if running is not None:
         return "running"
-    if schedule.last is None:
-        return "waiting"
-    return "failed" if schedule.last.error else "succeeded"
+    return None if last is None else "failed" if last.error else "succeeded"
 
 
 def _next_s(schedule: BackupSchedule) -> float | None:
@@ -142,7 +146,7 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         target=_target_text(spec),
         encrypted=spec.passphrase_sealed is not None,
         suspended=spec.suspended,
-        status=_status(schedule),
+        status=_status(schedule.running, last) or "waiting",
         running_since=None if schedule.running is None else format_utc(schedule.running.started_at_s),
         last_success_at=None if good is None else format_utc(good.started_at_s),
         last_stored=None if good is None else good.stored,
@@ -152,14 +156,19 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         next_backup_at=time_or_none(_next_s(schedule)),
         created_at=format_utc(schedule.created_at_s),
         updated_at=format_utc(schedule.updated_at_s),
+        verification=_status(schedule.verifying, schedule.last_verification),
+        verified_at=None if schedule.last_verification is None else format_utc(schedule.last_verification.ended_at_s),
     )
 
 
 def backup_schedule_detail(state: State, schedule: BackupSchedule) -> BackupScheduleDetail:
-    item = backup_schedule_item(state, schedule)
+    item, verified = backup_schedule_item(state, schedule), schedule.last_verification
     last = None if schedule.last is None else _result_item(schedule.last)
     return BackupScheduleDetail(
-        **same_fields(BackupScheduleItem, item), last=last, spec=_without_secrets(schedule.spec)
+        **same_fields(BackupScheduleItem, item),
+        last=last,
+        spec=_without_secrets(schedule.spec),
+        last_verification=None if verified is None else _result_item(verified),
     )
 
 

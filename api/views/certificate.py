@@ -20,7 +20,7 @@ class CertificateItem(Struct, frozen=True, kw_only=True):
     Attributes:
         domains: the names for which it is valid.
         source: `uploaded`, or who issues it to the cluster: an `acme` server, or the `cluster` itself.
-        status: `pending` while there is none yet.
+        status: `pending` while there is none yet, or it is not valid yet.
         reason: why there is none, or why it is not renewed, in the words of the ACME server; else what may keep clients
             from trusting it. "" if all is well.
         expires_at: null while there is none yet.
@@ -72,6 +72,8 @@ def _state(row: Certificate, now_s: float) -> tuple[Status, str]:
         return "pending", reason or "it is being obtained"
     if issued.not_after_s <= now_s:
         return "expired", reason or f"it expired on {format_utc(issued.not_after_s)[:10]}"
+    if issued.is_early(now_s):
+        return "pending", reason or f"it is valid only from {format_utc(issued.not_before_s)}"
     return "valid", reason or issued.remark
 
 

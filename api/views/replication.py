@@ -243,7 +243,7 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
     if group.fence != "armed":
         return group.unfenced or "the writer has not confirmed yet that it can be fenced"
     if "ready" in states:
-        return ""
+        return group.no_room and f"its apps could not start after a failover: {group.no_room}"
     if "unknown" in states:
         return "no copy is known to be ready, because a node did not answer"
     if "late" in states:

@@ -22,7 +22,8 @@ class StackSourceBody(PipelineSpec, frozen=True, kw_only=True):
     Attributes:
         repository_url: of a git repository, such as ``https://github.com/user/repo``.
         repository_secret: the name of a secret in the stack's namespace with the login for the repository.
-        poll_interval: how often to look for a new commit or tag, such as ``5m``; by default never.
+        poll_interval: how often to look for a new commit or tag, such as ``1m``; by default every 5 minutes if the
+            stack has a webhook, and else never.
         trigger_config: what begins a run; by default all pushes to the branch that change the stack's folder.
         steps: commands in containers, such as tests, which must succeed before the deploy.
         status_config: the git server shows the result beside each commit; by default it does not.
@@ -59,6 +60,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
         drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
         drift: the objects that differ.
         last_run: the newest run; null before the first one.
+        seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
+        poll_error: why the latest polls have failed; null if they have not.
     """
 
     repository_url: str
@@ -74,6 +77,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
     drifted: bool | None
     drift: list[Drift]
     last_run: StackRun | None
+    seen_at: str | None = None
+    poll_error: str | None = None
 
 
 def _describe_run(state: State, run: PipelineRun) -> StackRun:
@@ -92,6 +97,8 @@ def describe_source(state: State, stack: str) -> StackSource | None:
     if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
         drift = find_drift(deployed.objects, take_fingerprints(state, stack))
     owner = None if pipeline.owner is None else state.users.get(pipeline.owner.user_id)
+    # A rollback reads a commit, but does not look at the branch.
+    seen_at_s = max(pipeline.seen_at_s, 0.0 if deployed is None or deployed.is_rollback else deployed.at_s)
     return StackSource(
         repository_url=pipeline.spec.repository_url,
         branch=pipeline.spec.branch,
@@ -106,4 +113,6 @@ def describe_source(state: State, stack: str) -> StackSource | None:
         drifted=None if drift is None else bool(drift),
         drift=drift or [],
         last_run=_describe_run(state, runs[-1]) if runs else None,
+        seen_at=format_utc(seen_at_s) if seen_at_s else None,
+        poll_error=pipeline.poll_error or None,
     )

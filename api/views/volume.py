@@ -12,13 +12,14 @@ from api.views.on_demand import OnDemand
 from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import REASONS, KeptCopy
+from consensus.model.copy_record import KeptCopy
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_absent, describe_missing, find_live_copy, is_away
+from consensus.queries.copy_records import describe_absent, describe_missing, describe_reason, find_live_copy, is_away
 from consensus.queries.stranded import describe_takeover
+from consensus.queries.undo import compute_end_s, find_undo
 from consensus.queries.volume_groups import find_owners, find_policy, is_in_pool
 from consensus.store.state import State
 
@@ -135,7 +136,7 @@ def volume_item(
 
 
 class KeptCopyItem(Struct, frozen=True, kw_only=True):
-    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it.
+    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it expires.
 
     Attributes:
         volume: the volume that had the data. It may no longer exist.
@@ -143,6 +144,8 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
         reason: why the copy is not in use.
         bytes: the size of its files; null until the node has measured it.
         changed_at: the time of the newest change in it.
+        expires_at: when the copy is deleted at the latest; null unless it is only kept for an undo.
+        is_undo: whether `POST /volumes/{volume_name}/undo` goes back to this copy.
     """
 
     id: str
@@ -155,19 +158,23 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
     files: int | None
     changed_at: str | None
     kept_at: str
+    expires_at: str | None = None
+    is_undo: bool = False
 
 
 def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
-    size = copy.size
+    size, volume = copy.size, state.volumes.get(copy.volume)
     return KeptCopyItem(
         id=copy.id,
         volume=short(copy.volume),
         namespace=copy.namespace,
         node_id=copy.node_id,
         status="present" if copy.found and not is_away(state, copy.node_id) else "unreachable",
-        reason=REASONS[copy.reason],
+        reason=describe_reason(copy),
         bytes=None if size is None else size.size_bytes,
         files=None if size is None else size.files,
         changed_at=None if size is None else format_utc(size.changed_at_s),
         kept_at=format_utc(copy.kept_at_s),
+        expires_at=format_utc(compute_end_s(state, copy)) if copy.expires else None,
+        is_undo=volume is not None and copy.undo is not None and find_undo(state, volume) is copy,
     )

@@ -182,6 +182,7 @@ def name_of(kind: type[Struct], names: Names) -> str:
 FILES: Mapping[str, str] = {
     "volume_copies": "volumes",
     "volume_moves": "volumes",
+    "volume_undo": "volumes",
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "reboots": "nodes",
@@ -210,6 +211,7 @@ GROUPS: Mapping[str, str] = {
     "priority_classes": "apps",
     "volume_copies": "volumes",
     "volume_moves": "volumes",
+    "volume_undo": "volumes",
     "kept_copies": "volumes",
     "volume_data": "volumes",
     "backup_schedules": "backups",

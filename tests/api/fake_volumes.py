@@ -10,7 +10,14 @@ import trio
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.mirrors.services import MirrorStatus
-from runtime.volumes.results import ArrivedData, StoredBackup, VolumeContents, VolumeNotHere, VolumeUnreachable
+from runtime.volumes.results import (
+    ArrivedData,
+    LoadedDump,
+    StoredBackup,
+    VolumeContents,
+    VolumeNotHere,
+    VolumeUnreachable,
+)
 
 
 class FakeVolumes:
@@ -22,6 +29,8 @@ class FakeVolumes:
         self.arrivals: list[tuple[str, str]] = []
         self.loaded: list[tuple[str, str, str]] = []
         self.fault: Exception | None = None
+        self.lack = ""
+        """Why the data cannot be kept before a dump is loaded."""
         self.most_waiting = 0
         self.engine_name = ""
         """That of the new copy which data goes to."""
@@ -101,9 +110,12 @@ class FakeVolumes:
         send.close()
         yield receive
 
-    async def restore_dump(self, node_id: str, request: RestoreDumpRequest) -> VolumeContents:
+    async def restore_dump(self, node_id: str, request: RestoreDumpRequest) -> LoadedDump:
         self.loaded.append((node_id, request.app, request.backup))
-        return VolumeContents(len(self.backups[request.schedule][request.backup]), 0)
+        return LoadedDump(len(self.backups[request.schedule][request.backup]), 0)
+
+    async def explain_lack(self, node_id: str, name: str) -> str:
+        return self.lack
 
     async def arrived(self, node_id: str, name: str) -> None:
         self.arrivals.append((node_id, name))

@@ -118,3 +118,12 @@ async def test_stacks_and_manifests_are_deployed_during_the_upgrade(world: Any, 
     assert "Until all nodes are upgraded" in warning
     assert (await admin.send("POST", "/manifests", MANIFESTS))[0] < 300
     assert anonymous_paths(world.fsm.state.apps["shop/notes"].spec, "") == ["/notes"]
+
+
+async def test_an_image_that_has_lost_its_volume_gets_a_warning(world: Any, admin: Any) -> None:
+    (task_id,) = await world.deploy("db", replicas=1, image="postgres")
+    await world.propose(c.ClaimAnonymousVolumes("node-1", task_id, "", ["/rows"]))
+    (volume,) = (await admin.get("/volumes"))["volumes"]
+    _, answer = await admin.send("PUT", "/apps/db", {"name": "db", "image": "redis"})
+    (warning,) = [text for text in answer["warnings"] if "starts without its data at /rows" in text]
+    assert f"mount {volume['name']}:/rows" in warning

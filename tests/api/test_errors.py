@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import trio
+from structlog.testing import capture_logs
 
-from api.http.errors import InternalError, translate
+from api.http.errors import Conflict, InternalError, translate
 from consensus.log.errors import OutcomeUnknown, Unavailable
 
 
@@ -136,3 +139,19 @@ async def test_each_user_has_a_separate_hourly_limit(make_world: Any, make_clien
     other = make_client(world, await world.login("olga"))
     assert [(await client.send("GET", "/apps"))[0] for _ in range(4)] == [200, 200, 200, 429]
     assert (await other.send("GET", "/apps"))[0] == 200
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+async def test_a_client_that_leaves_is_no_internal_error(world: Any, monkeypatch: Any, is_refused: bool) -> None:
+    async def wait_in_tasks(*_: Any) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.sleep_forever)
+            scope.cancel()
+            if is_refused:
+                raise Conflict("it is in use")
+
+    monkeypatch.setattr(world.app, "_route_request", wait_in_tasks)
+    request = SimpleNamespace(scope={"client": ("10.0.0.9", 1), "headers": []}, headers={})
+    with capture_logs() as logs, trio.CancelScope() as scope:
+        await world.app.handle_request(request)
+    assert (scope.cancelled_caught, logs) == (True, [])

@@ -140,7 +140,9 @@ async def test_drift_is_what_has_changed_since_the_commit(admin: Any, world: Any
     assert (await read_source(admin))["drift"] == [
         {"kind": "app", "name": "web", "change": "changed", "fields": ["replicas"]}
     ]
-    _, answer = await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"new": {"image": "x"}}}})
+    _, answer = await admin.send(
+        "PUT", "/stacks/shop", {"compose": {"services": {"new": {"image": "x"}}}, "prune": True}
+    )
     assert any("next push undoes" in warning for warning in answer["warnings"])
     drift = {each["name"]: each["change"] for each in (await read_source(admin))["drift"]}
     assert drift == {"db": "deleted", "new": "added", "web": "deleted"}

@@ -121,6 +121,7 @@ WITHOUT = {
     "GET /health/container/{container_id}": ON_DEMAND + "; Container.health has the current status",
     "GET /health/node/{node_id}": ON_DEMAND + "; Node has the current status and load",
     "GET /volumes/{volume_name}/usage": ON_DEMAND,
+    "GET /volumes/{volume_name}/replacement": ON_DEMAND,
     "GET /images/pulls": ON_DEMAND,
     "GET /observability": ON_DEMAND,
     "GET /cloud/instances": "each call asks the providers; Node.cloud_instance names those of nodes",

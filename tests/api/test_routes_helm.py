@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from api.formats.helm.keeping import list_objects_to_keep
+from api.formats.helm.releases import Revision
 from consensus.log.features import LEVEL
 from tests.api.test_scopes import scoped
 
@@ -199,3 +201,9 @@ async def test_objects_with_the_policy_keep_outlive_their_release(admin: Any) ->
     answer = await installed(admin, values=values)
     changes = {each["name"]: each["change"] for each in answer["objects"]}
     assert changes["login.password"] == "none", "the chart finds the password that it generated before"
+
+
+def test_an_object_whose_kind_is_no_text_does_not_keep_a_release_from_being_deleted() -> None:
+    texts = dict.fromkeys(("chart", "version", "app_version", "notes", "updated_at"), "")
+    revision = Revision(number=1, values={}, objects=[{"kind": [None], "metadata": {"name": "a"}}], **texts)
+    assert list_objects_to_keep([revision]) == []

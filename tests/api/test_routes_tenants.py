@@ -105,3 +105,22 @@ async def test_a_tenant_ends_with_its_content_on_request(world: Any, admin: Any,
     state = world.fsm.state
     assert (list(state.apps), list(state.secrets), list(state.volumes)) == (["web"], [], ["finance/data"])
     assert not state.tenants
+
+
+async def test_a_refused_deletion_ends_a_cascade_at_once_and_changes_nothing(
+    world: Any, admin: Any, owner: Any
+) -> None:
+    await owner.send("POST", "/deploy", {"name": "db", "image": "x", "namespace": "finance"})
+    hook = {"name": "hook", "value": "https://hooks.test/a", "namespace": "finance"}
+    assert (await owner.send("POST", "/security/secrets/create", hook))[0] == 201
+    receiver = {"name": "ops", "slack": {"secret": "finance/hook"}}
+    assert (await admin.send("POST", "/alert-receivers", receiver))[0] == 201
+    status, error = await admin.send("DELETE", "/tenants/finance?cascade=true")
+    assert (status, "alert receiver" in error["message"], "ops" in error["message"]) == (409, True, True)
+    assert (list(world.fsm.state.apps), list(world.fsm.state.tenants)) == (["finance/db"], ["finance"])
+
+
+async def test_the_largest_quota_limits_nothing(admin: Any, owner: Any) -> None:
+    assert (await admin.send("PUT", "/tenants/finance/quotas", {"cpu_limit": 1e308}))[0] == 200
+    body = {"name": "db", "image": "x", "namespace": "finance", "resources": {"cpu": 1}}
+    assert (await owner.send("POST", "/deploy", body))[0] == 201

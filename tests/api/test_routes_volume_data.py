@@ -133,7 +133,7 @@ async def test_each_failure_has_its_own_status(admin: Any, world: Any, fault: An
     await make(admin, world)
     world.volumes.fault = fault
     got, error = await put(world, admin, "/volumes/v/restore", b"x")
-    assert (got, error["code"], error["message"]) == (status, code, str(fault))
+    assert (got, error["code"], error["message"].partition(", so ")[0]) == (status, code, str(fault))
     assert (await admin.send("GET", "/volumes/v/usage"))[0] == status
     assert (await admin.send("GET", "/volumes/v/backup"))[0] in (status, 200), "the response may already have started"
     assert world.volumes.arrivals == [("node-1", "v")]

@@ -46,8 +46,16 @@ ABOUT_ALL = {
     "PUT /tenants/{tenant_id}/quotas": "has the leader look at all of the tenant's apps again",
     "POST /tenants/{tenant_id}/namespaces": "likewise",
     "DELETE /tenants/{tenant_id}": "counts or deletes all that the tenant has",
+    "POST /nodes/{node_id}/leave": "names the volumes that stay on the node",
 }
 """The requests whose answers or effects are about all rows, with the reason."""
+COMMANDS_ABOUT_ALL = {
+    "RewindSchedules": "a wrong clock concerns all schedules",
+    "ReportReversion": "concerns all volumes of a node",
+    "DeleteTenant": "counts or deletes all that the tenant has",
+    "SuspendTenant": "stops all that the tenant runs",
+    "AssignNamespace": "has the leader look at all of the tenant's apps again",
+}
 
 
 @pytest.fixture(autouse=True)
@@ -260,7 +268,7 @@ def find_growing_commands(snapshots, count):
 
 def test_no_command_grows(snapshots):
     growing = find_growing_commands(snapshots, 1200)
-    assert not growing, pformat(growing, width=200)
+    assert growing.keys() <= COMMANDS_ABOUT_ALL.keys(), pformat(growing, width=200)
 
 
 async def test_a_planted_scan_is_found(snapshots, seeded, monkeypatch):

@@ -21,7 +21,7 @@ from api.http.errors import AuthenticationFailed, Conflict, Unavailable
 from consensus.model.login_provider import LoginProvider, find_endpoint_problems
 from consensus.model.secret import SecretUnavailable
 from consensus.queries.data_uses import resolve_secret
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
 TIMEOUT_S = 20.0
@@ -164,7 +164,7 @@ async def _fetch(
         async with http.stream(method, url, data=form, headers=headers) as answer:
             body = await _read_body(url, answer)
     except REQUEST_ERRORS as error:
-        raise Conflict(f"{url} cannot be reached: {str(error) or type(error).__name__}") from None
+        raise Conflict(f"{url} cannot be reached: {describe_error(error)}") from None
     try:
         if answer.is_success:
             return msgspec.json.decode(body, type=kind)

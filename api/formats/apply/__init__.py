@@ -1,6 +1,7 @@
 """The engine that deploys compose projects, Kubernetes manifests and Helm releases, each as one change.
 
 changes.py    the operations that turn the stack that the cluster has into the wanted one
+ciphertext.py finds values that SOPS has encrypted
 deploying.py  carries out what a stack or manifests ask for, as one change
 endpoints.py  adapts the names of services to clusters that cannot give them stable addresses
 free_ports.py chooses the ports of the nodes that a file leaves open

@@ -13,6 +13,7 @@ from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.formats.apply.ciphertext import note_ciphertext
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
 from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
@@ -93,8 +94,8 @@ async def deploy(
     wanted = adapt_to_preview(call.state, namespace, wanted)
     if wanted.unnumbered_ports:
         wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
-    if wanted.refusals:
-        raise InvalidRequest("; ".join(map(str, wanted.refusals)))
+    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
+        raise InvalidRequest("; ".join(map(str, refusals)))
 
     if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
@@ -106,12 +107,9 @@ async def deploy(
     )
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes))
     # A rebuilt image of the cluster is a change, although its name is the same.
-    held = image_pins.pin_held_images(call.state, (*wanted.apps.values(), *wanted.jobs.values()), namespace)
-    wanted = replace(
-        wanted,
-        apps={name: held.pin_spec(spec) for name, spec in wanted.apps.items()},
-        jobs={name: held.pin_spec(spec) for name, spec in wanted.jobs.items()},
-    )
+    wanted = _pin_all(wanted, image_pins.pin_held_images(call.state, wanted.workloads, namespace))
+    fresh = await image_pins.refresh(call, wanted.workloads, namespace, is_for_all=wanted.pulls)
+    wanted = _pin_all(wanted, fresh)
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
     wanted = adapt_port_modes(call.state, adapt_endpoints(call.state, wanted))
@@ -157,8 +155,17 @@ async def deploy(
         *warn_of_host_mode(call.state, specs),
         *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
     ]
-    return Deployed(
-        done.objects, [*map(str, wanted.notes), *done.warnings, *pins.warnings, *call.image_warnings, *ignored]
+    of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
+    return Deployed(done.objects, [*map(str, wanted.notes), *done.warnings, *of_images, *ignored])
+
+
+def _pin_all(wanted: Wanted, pins: image_pins.Pins) -> Wanted:
+    if not pins.resolved:
+        return wanted
+    return replace(
+        wanted,
+        apps={name: pins.pin_spec(spec) for name, spec in wanted.apps.items()},
+        jobs={name: pins.pin_spec(spec) for name, spec in wanted.jobs.items()},
     )
 
 

@@ -50,7 +50,7 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
         place, before = f"volume {short(volume.name)}", find_policy(state, volume.name)
         after = request.apply_to(before)
         if not _has_policy(volume):
-            if after.needs_pool:
+            if after.needs_pool and volume.type != "folder":
                 yield Note(place, "gets no copies and no pool: it exists already, and is a snapshot or not local")
         elif request.copies is None and before.copies > make_default_policy(state, volume.name).copies:
             command = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies 1"

@@ -10,6 +10,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
+from api.http.body import list_values_at
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
@@ -71,6 +72,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         volume_policies: by volume, the copies that the file asks for.
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
+        pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
         unsized: the apps whose number of replicas the file leaves open.
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.
@@ -86,6 +88,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     jobs: Mapping[str, JobSpec] = {}
     repeated: frozenset[str] = frozenset()
     starts: bool = False
+    pulls: bool = False
     unsized: frozenset[str]
     unnumbered_ports: Mapping[str, Sequence[Port]] = {}
     policies: Mapping[str, NetworkPolicy] = {}
@@ -106,6 +109,10 @@ class Wanted(Struct, frozen=True, kw_only=True):
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
 
     @property
+    def workloads(self) -> list[AppSpec | JobSpec]:
+        return [*self.apps.values(), *self.jobs.values()]
+
+    @property
     def refusals(self) -> list[Note]:
         return [note for note in self.notes if note.refused]
 
@@ -117,5 +124,7 @@ def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) ->
     except msgspec.ValidationError as error:
         message, _, path = str(error).partition(" - at `$")
         message, path = reword_pattern(message), path.removesuffix("`")
+        if choices := list_values_at(kind, path.removeprefix(".")):
+            message = f"{message}: expected one of {', '.join(map(str, choices))}"
         notes.append(Note(f"{place}{path}", message[:1].lower() + message[1:], refused=True))
         return None

@@ -18,11 +18,13 @@ routes.py            the routes of services: those in `x-hivemind`, or else what
 service.py           turns a service of a compose file into an app
 shared_network.py    joins services that share one network
 stored_files.py      the files that a stack was deployed from
+strangers.py         tells apart the projects that share a stack by accident
 traefik.py           reads the labels of Traefik on services of compose files as routes
 traefik_forward_auth.py  reads its middleware that asks a login server
 traefik_labels.py    groups the labels of Traefik by router, service and middleware, as Traefik does
 traefik_overlaps.py  compares the route that a request gets with the router that Traefik chooses for it
 traefik_rules.py     reads the rules of Traefik's routers as domains and paths
 traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
+volume_names.py      finds the volume that `name:` means, whatever its key is today
 volume_settings.py   `x-hivemind` of volumes, and at the top of a compose file for all of them
 """

@@ -231,7 +231,11 @@ class ComposeVolume(Struct, frozen=True, kw_only=True):
 
 
 class ComposeProject(Struct, frozen=True, kw_only=True):
-    """A compose project."""
+    """A compose project.
+
+    Attributes:
+        inactive: the services of its files whose profiles are not chosen. A deploy leaves them as they are.
+    """
 
     services: dict[str, dict[str, Any]]
     name: str | None = None
@@ -239,4 +243,5 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
     networks: dict[str, ComposeNetwork | None] = field(default_factory=dict)
     secrets: dict[str, ComposeContent] = field(default_factory=dict)
     configs: dict[str, ComposeContent] = field(default_factory=dict)
+    inactive: list[str] = field(default_factory=list, name="x-hivemind-inactive")
     extension: dict[str, Any] | None = field(default=None, name="x-hivemind")

@@ -63,7 +63,7 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
         ]
         secret = {item.get("file") for item in project.document.get("secrets", {}).values()}
         kept = {path: file for path, file in files.files.items() if str(root / path) not in secret}
-        return ComposeAnswer(embedded.document, replace(files, files=kept), [*embedded.warnings, *notes])
+        return ComposeAnswer(embedded.deployed_document, replace(files, files=kept), [*embedded.warnings, *notes])
 
 
 def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:

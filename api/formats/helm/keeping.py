@@ -42,8 +42,8 @@ def inherit_kept(previous: Revision, revision: Revision) -> Revision:
     return replace(revision, kept=[each for each in list_objects_to_keep([previous]) if _identify(each) not in present])
 
 
-def _identify(document: Document) -> tuple[object, str]:
-    return document.get("kind"), getattr(read_metadata(document), "name", "")
+def _identify(document: Document) -> tuple[str, str]:
+    return str(document.get("kind")), getattr(read_metadata(document), "name", "")
 
 
 def belongs_to(row: Versioned, release: Secret) -> bool:

@@ -17,6 +17,7 @@ from api.formats.helm.secrets import find_secret, list_secrets, plan_write
 from api.http.errors import NotFound
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
+from consensus.model.quantity import is_count
 from consensus.model.secret import Secret
 from consensus.model.versions import HELM_KIND
 from consensus.store.state import State
@@ -84,7 +85,7 @@ def read_progress(secret: Secret) -> Progress:
         status=labels.get("status", "deployed"),
         change=labels.get("change", ""),
         node=labels.get("node", ""),
-        failed=frozenset(map(int, labels.get("failed", "").split())),
+        failed=frozenset(map(int, filter(is_count, labels.get("failed", "").split()))),
         message=secret.description,
     )
 

@@ -50,4 +50,9 @@ def load_repository(call: Call, name: str) -> ChartRepository:
     if secret is None:
         raise InvalidRequest(f"chart: there is no repository {name!r}; add it with `hivemind helm repo add {name} URL`")
     value = call.deps.secret_values.open(call.state, secret.name, secret.version)
-    return msgspec.json.decode(value, type=ChartRepository)
+    try:
+        return msgspec.json.decode(value, type=ChartRepository)
+    except msgspec.DecodeError:
+        raise InvalidRequest(
+            f"chart: secret {short(secret.name)!r} is not a repository's: delete it, and add the repository again"
+        ) from None

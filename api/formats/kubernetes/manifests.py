@@ -46,6 +46,7 @@ from consensus.model.image_update import expand_image_updates
 from consensus.model.job import JobSpec
 from consensus.model.namespace import name_from
 from consensus.model.network_policy import NetworkPolicy
+from consensus.model.schedule import convert_kubernetes_steps
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 
@@ -341,7 +342,7 @@ class _Manifests:
             }
             kept = {"succeeded": cron.successful_jobs_history_limit, "failed": cron.failed_jobs_history_limit}
             schedule = {
-                "schedule": cron.schedule,
+                "schedule": convert_kubernetes_steps(cron.schedule),
                 "concurrency_policy": cron.concurrency_policy.lower(),
                 "history": {key: value for key, value in kept.items() if value is not None},
                 **{key: value for key, value in given.items() if value is not None},

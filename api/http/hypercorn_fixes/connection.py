@@ -118,6 +118,8 @@ class Connection:
                 await self._open(self._tls)
             if self._opening.cancel_called:
                 return
+        # Before the task group, which would wrap the OSError for a client that has reset the connection already.
+        client = parse_socket_addr(self._socket.family, self._socket.getpeername())
         async with AppTasks() as task_group:
             self._protocol = Http11(
                 self._app,
@@ -125,7 +127,7 @@ class Connection:
                 self._context,
                 task_group,
                 ssl=isinstance(self._stream, trio.SSLStream),
-                client=parse_socket_addr(self._socket.family, self._socket.getpeername()),
+                client=client,
                 server=parse_socket_addr(self._socket.family, self._socket.getsockname()),
                 send=self._send,
                 body_limit_bytes=self._limits.body_limit_bytes,

@@ -38,6 +38,12 @@ class AsyncBackupMethods(AsyncOperations):
         """Start a backup now."""
         return typed(await self.post(f"/backup-schedules/{path_part(name)}/run"), models.BackupStarted)
 
+    async def verify_backup(self, name: str) -> models.BackupStarted:
+        """Have the volume's node read the newest backup back whole. The schedule's `last_verification` gets the
+        result.
+        """
+        return typed(await self.post(f"/backup-schedules/{path_part(name)}/verify"), models.BackupStarted)
+
     async def stored_backups(self, name: str, **query: Scalar) -> Page[models.StoredBackup]:
         """List the stored backups of a schedule, newest first."""
         return await self.list_of(f"/backup-schedules/{path_part(name)}/backups", "backups", models.StoredBackup, query)

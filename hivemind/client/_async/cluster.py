@@ -22,7 +22,7 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.get(f"/alerts/{path_part(alert_id)}"), models.Alert)
 
     async def acknowledge_alert(self, alert_id: str) -> models.Done:
-        """Acknowledge an alert. The alert itself ends when its cause does."""
+        """Acknowledge an alert. The alert itself ends when its cause does; `disk-reverted` ends now."""
         return typed(await self.post(f"/alerts/{path_part(alert_id)}/acknowledge"), models.Done)
 
     async def health(self) -> models.Health:

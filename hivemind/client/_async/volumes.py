@@ -73,13 +73,19 @@ class AsyncVolumeMethods(AsyncOperations):
         return typed(await self.get(f"/volumes/{path_part(name)}/usage"), models.VolumeUsage)
 
     async def restore_volume_from(
-        self, name: str, schedule: str, *, backup: str | None = None, node: str | None = None
+        self,
+        name: str,
+        schedule: str,
+        *,
+        backup: str | None = None,
+        node: str | None = None,
+        require_undo: bool | None = None,
     ) -> models.VolumeData:
         """Replace the data of a volume by a scheduled backup, by default the newest.
 
         An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must run.
         """
-        body = given({"schedule": schedule, "backup": backup, "node": node})
+        body = given({"schedule": schedule, "backup": backup, "node": node, "require_undo": require_undo})
         return typed(await self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
 
     async def reset_volume(self, name: str) -> models.Done:
@@ -117,6 +123,39 @@ class AsyncVolumeMethods(AsyncOperations):
     async def cancel_volume_move(self, name: str) -> models.Done:
         """Cancel the move of a volume in the storage pool. It stays on its node, where stopped apps start again."""
         return typed(await self.delete(f"/volumes/{path_part(name)}/move"), models.Done)
+
+    async def preview_replacement(
+        self,
+        name: str,
+        *,
+        by: str | None = None,
+        schedule: str | None = None,
+        backup: str | None = None,
+        node: str | None = None,
+        snapshot: str | None = None,
+    ) -> models.Replacement:
+        """Say what a restore, a rollback, a reset or an undo would lose, and whether that is kept. It changes
+        nothing.
+        """
+        return typed(
+            await self.get(
+                f"/volumes/{path_part(name)}/replacement",
+                by=by,
+                schedule=schedule,
+                backup=backup,
+                node=node,
+                snapshot=snapshot,
+            ),
+            models.Replacement,
+        )
+
+    async def undo_volume(self, name: str, *, kept_copy: str | None = None) -> models.Done:
+        """Give a volume the data back that the last restore, rollback, reset or deploy of a folder has replaced.
+
+        Its apps restart with that data. The present data is kept in turn, so a second undo returns to it.
+        """
+        body = given({"kept_copy": kept_copy})
+        return typed(await self.post(f"/volumes/{path_part(name)}/undo", body), models.Done)
 
     async def kept_copies(self, **query: Scalar) -> Page[models.KeptCopy]:
         """List the kept copies of volumes, oldest first."""

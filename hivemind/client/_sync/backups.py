@@ -38,6 +38,12 @@ class SyncBackupMethods(SyncOperations):
         """Start a backup now."""
         return typed(self.post(f"/backup-schedules/{path_part(name)}/run"), models.BackupStarted)
 
+    def verify_backup(self, name: str) -> models.BackupStarted:
+        """Have the volume's node read the newest backup back whole. The schedule's `last_verification` gets the
+        result.
+        """
+        return typed(self.post(f"/backup-schedules/{path_part(name)}/verify"), models.BackupStarted)
+
     def stored_backups(self, name: str, **query: Scalar) -> Page[models.StoredBackup]:
         """List the stored backups of a schedule, newest first."""
         return self.list_of(f"/backup-schedules/{path_part(name)}/backups", "backups", models.StoredBackup, query)

@@ -22,7 +22,7 @@ class SyncClusterMethods(SyncOperations):
         return typed(self.get(f"/alerts/{path_part(alert_id)}"), models.Alert)
 
     def acknowledge_alert(self, alert_id: str) -> models.Done:
-        """Acknowledge an alert. The alert itself ends when its cause does."""
+        """Acknowledge an alert. The alert itself ends when its cause does; `disk-reverted` ends now."""
         return typed(self.post(f"/alerts/{path_part(alert_id)}/acknowledge"), models.Done)
 
     def health(self) -> models.Health:

@@ -31,6 +31,7 @@ class SyncStackMethods(SyncOperations):
         *,
         source: models.ComposeFiles | None = None,
         prune: bool | None = None,
+        pull: bool | None = None,
         dry_run: bool | None = None,
     ) -> models.Stack:
         """Deploy a compose project: create what is missing, update what differs, delete what is gone.
@@ -38,7 +39,7 @@ class SyncStackMethods(SyncOperations):
         All objects change together, or none does. Updates of apps then proceed by their strategies. Services that
         were stopped, or have exited or failed, start again.
         """
-        body = given({"compose": compose, "source": source, "prune": prune, "dry_run": dry_run})
+        body = given({"compose": compose, "source": source, "prune": prune, "pull": pull, "dry_run": dry_run})
         return typed(self.put(f"/stacks/{path_part(name)}", body), models.Stack)
 
     def read_compose_file(

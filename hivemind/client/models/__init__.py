@@ -297,6 +297,7 @@ from hivemind.client.models.tenants import (
 from hivemind.client.models.volumes import (
     KeptCopy,
     Promotion,
+    Replacement,
 )
 
 __all__ = [
@@ -444,6 +445,7 @@ __all__ = [
     "RecoveryCodes",
     "RememberedEvent",
     "RemovedImage",
+    "Replacement",
     "ReplicaContainer",
     "Replication",
     "Resources",

@@ -18,6 +18,8 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
         status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
         failures: the number of failed backups since the last one that succeeded.
         skipped: the last backup that was left out, and why.
+        verification: the status of the last one, as `status`; null before the first.
+        verified_at: when the last verification has ended.
     """
 
     name: str
@@ -39,10 +41,12 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
     skipped: str = ""
     next_backup_at: datetime | None = None
     contents: str = ""
+    verification: str | None = None
+    verified_at: datetime | None = None
 
 
 class BackupResult(Struct, frozen=True, kw_only=True):
-    """The result of a backup.
+    """The result of a backup, or of a verification.
 
     Attributes:
         stored: the name of the stored backup.
@@ -66,10 +70,11 @@ class BackupScheduleDetail(BackupSchedule, frozen=True, kw_only=True):
 
     last: BackupResult | None = None
     spec: dict[str, Any] = field(default_factory=dict)
+    last_verification: BackupResult | None = None
 
 
 class BackupStarted(Struct, frozen=True, kw_only=True):
-    """The number of a started backup."""
+    """The number of a started backup or verification."""
 
     name: str
     number: int

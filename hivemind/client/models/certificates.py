@@ -14,7 +14,7 @@ class Certificate(Struct, frozen=True, kw_only=True):
     Attributes:
         domains: the names for which it is valid.
         source: `uploaded`, or who issues it to the cluster: an `acme` server, or the `cluster` itself.
-        status: `pending` while there is none yet.
+        status: `pending` while there is none yet, or it is not valid yet.
         reason: why there is none, or why it is not renewed, in the words of the ACME server; else what may keep clients
             from trusting it. "" if all is well.
         expires_at: null while there is none yet.

@@ -248,6 +248,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
         left: the files that the folder no longer has, and that stay in the volume.
         complete: whether the lists have all paths. Each is cut at 1 MiB.
         up_to_date: whether a sync would neither change nor record anything.
+        kept: what has become of the files that were replaced; "" if none were.
     """
 
     copied: list[str]
@@ -256,6 +257,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     left: list[str]
     complete: bool
     up_to_date: bool
+    kept: str = ""
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):

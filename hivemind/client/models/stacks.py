@@ -85,6 +85,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
         drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
         drift: the objects that differ.
         last_run: the newest run; null before the first one.
+        seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
+        poll_error: why the latest polls have failed; null if they have not.
     """
 
     repository_url: str
@@ -100,6 +102,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
     drifted: bool | None
     drift: list[Drift]
     last_run: StackRun | None
+    seen_at: datetime | None = None
+    poll_error: str | None = None
 
 
 class Stack(Struct, frozen=True, kw_only=True):

@@ -29,8 +29,29 @@ class Promotion(Struct, frozen=True, kw_only=True):
     message: str
 
 
+class Replacement(Struct, frozen=True, kw_only=True):
+    """What an order would do to the data of a volume.
+
+    Attributes:
+        source: the name of the backup or the snapshot, or the id of the kept copy, that the order takes.
+        data_at: the time of the data in `source`.
+        loses_data: whether the volume has data, which the order replaces.
+        is_kept: whether that data is kept.
+        message: all of this in sentences.
+    """
+
+    name: str
+    namespace: str
+    source: str | None
+    data_at: datetime | None
+    loses_data: bool
+    is_kept: bool
+    message: str
+
+
 class KeptCopy(Struct, frozen=True, kw_only=True):
-    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it.
+    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it
+    expires.
 
     Attributes:
         volume: the volume that had the data. It may no longer exist.
@@ -38,6 +59,8 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
         reason: why the copy is not in use.
         bytes: the size of its files; null until the node has measured it.
         changed_at: the time of the newest change in it.
+        expires_at: when the copy is deleted at the latest; null unless it is only kept for an undo.
+        is_undo: whether `POST /volumes/{volume_name}/undo` goes back to this copy.
     """
 
     id: str
@@ -50,3 +73,5 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
     files: int | None
     changed_at: datetime | None
     kept_at: datetime
+    expires_at: datetime | None = None
+    is_undo: bool = False

@@ -1,8 +1,8 @@
 """Reads files with environment variables: ``.env``, those that `env_file` names, and those that people import.
 
 The syntax is that of Docker Compose. A line is ``NAME=value``, also after ``export``, or ``NAME: value``. Values in
-quotes may span lines. Double quotes allow escapes such as ``\\n``, and single quotes only ``\\'``. ``#`` after a space
-begins a comment.
+quotes may span lines. Double quotes allow escapes such as ``\\n``, and single quotes only ``\\'``. ``#`` after a value
+and a space begins a comment. A test compares generated files with the real program.
 
 All functions raise ComposeError. Its message begins with ``line 3:`` and never has a value.
 """
@@ -20,17 +20,18 @@ from api.formats.compose.loader.errors import ComposeError, MalformedVariable
 from api.formats.compose.loader.interpolation import interpolate
 from consensus.model.expansion import Allowance, TooLarge
 
-_NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[A-Za-z_][A-Za-z0-9_.-]*)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
+_NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
+_IMPORTED_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _QUOTED = {
     "'": re.compile(r"'(?P<text>(?:[^'\\]|\\.)*)'", re.DOTALL),
     '"': re.compile(r'"(?P<text>(?:[^"\\]|\\.)*)"', re.DOTALL),
 }
 _REST = re.compile(r"[^\S\n]*(?:#[^\n]*)?(?:\n|\Z)")
-_COMMENT = re.compile(r"(?:^|\s)#.*")
+_LEADING_SPACE = " \t\v\f\r\x85\xa0"
 _REFERENCE = r"\$(?:\{(?P<braced>[^}\n]*)\}|(?P<bare>[A-Za-z_][A-Za-z0-9_]*))"
-_ESCAPE = re.compile(r"\\(.)", re.DOTALL)
-_SPECIAL = {'"': re.compile(rf"\\(?P<escape>.)|{_REFERENCE}", re.DOTALL), "": re.compile(_REFERENCE)}
-_ESCAPES = {"n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$"}
+_ESCAPE = re.compile(r"\\(?P<escape>0[0-9]{0,3}|.)", re.DOTALL)
+_SPECIAL = {'"': re.compile(f"{_ESCAPE.pattern}|{_REFERENCE}", re.DOTALL), "": re.compile(_REFERENCE)}
+_ESCAPES = dict(zip('abfnrtv"\\$', '\a\b\f\n\r\t\v"\\$', strict=True))
 _CURLY = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
 
 
@@ -69,7 +70,7 @@ def parse_env_variables(
         else:
             value = one.text
             if one.quote:
-                value = _ESCAPE.sub(lambda match: {**_ESCAPES, "$": "$$"}.get(match[1], match[0]), value)
+                value = _ESCAPE.sub(lambda match: "$$" if match[1] == "$" else _unescape(match[1]), value)
             try:
                 found[one.name] = interpolate(value, known, allowance=allowance)
             except MalformedVariable:
@@ -89,7 +90,7 @@ def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[s
     variables: dict[str, str] = {}
     allowance = Allowance("variables")
     for one in _split_assignments(text):
-        if one.text is None:
+        if one.text is None or not _IMPORTED_NAME.fullmatch(one.name):
             raise _make_syntax_error(one.line)
         if one.text[:1] and one.text[0] in _CURLY and not one.quote:
             mark = one.text[0]
@@ -102,7 +103,9 @@ def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[s
 
 
 def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
-    text = text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+    text = text.removeprefix("\ufeff")
+    if raw or "\n" not in text:
+        text = text.replace("\r\n", "\n").replace("\r", "\n")
     at, counted, line = 0, 0, 1
     while at < len(text):
         line, counted = line + text.count("\n", counted, at), at
@@ -120,13 +123,13 @@ def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]
         elif raw:
             yield _Assignment(line, name, text[at:end])
         else:
-            at += len(text[at:end]) - len(text[at:end].lstrip())
+            at += len(text[at:end]) - len(text[at:end].lstrip(_LEADING_SPACE))
             quote = text[at : at + 1]
             if quote in _QUOTED:
                 value, at = _read_quoted(text, at, line, name)
                 yield _Assignment(line, name, value, quote)
                 continue
-            yield _Assignment(line, name, _COMMENT.sub("", text[at:end]).strip())
+            yield _Assignment(line, name, text[at:end].partition(" #")[0].rstrip())
         at = end + 1
 
 
@@ -141,6 +144,14 @@ def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
     return found["text"], rest.end()
 
 
+def _unescape(escape: str) -> str:
+    """Return what a backslash and `escape` stand for in double quotes. ``\\0101`` is the octal code of A."""
+    if not escape.startswith("0"):
+        return _ESCAPES.get(escape, f"\\{escape}")
+    digits = escape[1:]
+    return chr(int(digits, 8)) if re.fullmatch("[0-3][0-7][0-7]", digits) else f"\\{digits}"
+
+
 def _make_syntax_error(line: int) -> ComposeError:
     return ComposeError(f"line {line}: expected NAME=VALUE")
 
@@ -153,7 +164,7 @@ def _expand_value(
     def replaced(match: re.Match[str]) -> str:
         escape = match.groupdict().get("escape")
         if escape is not None:
-            return _ESCAPES.get(escape, match[0])
+            return _unescape(escape)
         where = f"line {one.line}: {one.name}"
         if expand is None:
             raise ComposeError(

@@ -12,6 +12,8 @@ from consensus.model.expansion import Allowance, TooLarge, check_depth
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR = re.compile(r":?[-?+]")
+# Compose does not look at the character after an opening brace.
+_BRACE = re.compile(r"\{.?|[}\n]")
 
 
 class _Variables(Struct, frozen=True):
@@ -39,65 +41,59 @@ def interpolate(
         return text
     missing: set[str] = set() if unset is None else unset
     try:
-        value, end = _read(text, 0, _Variables(variables, allowance or Allowance("variables")), missing, depth=0)
+        return _expand(text, _Variables(variables, allowance or Allowance("variables")), missing, depth=0)
     except TooLarge as error:
         raise ComposeError(str(error)) from None
-    assert end == len(text)
-    return value
 
 
-def _read(text: str, at: int, variables: _Variables, unset: set[str], *, depth: int) -> tuple[str, int]:
-    """Return the text from `at` on and where it ends: at the end, or at a `depth` before the brace that closes a
-    default."""
+def _expand(text: str, variables: _Variables, unset: set[str], *, depth: int) -> str:
     check_depth(depth)
-    inner = depth > 0
-    parts: list[str] = []
-    while at < len(text):
-        if inner and text[at] == "}":
-            break
-        if text[at] != "$":
-            end = at + 1
-            while end < len(text) and text[end] != "$" and not (inner and text[end] == "}"):
-                end += 1
-            parts.append(text[at:end])
-            at = end
-        elif text.startswith("$$", at):
-            parts.append("$")
-            at += 2
-        elif text.startswith("${", at):
-            value, at = _expand_braced(text, at, variables, unset, depth)
-            parts.append(value)
-        elif name := _NAME.match(text, at + 1):
-            parts.append(_look_up(name[0], variables, unset))
-            at = name.end()
+    parts, at = [], 0
+    while (dollar := text.find("$", at)) >= 0:
+        parts.append(text[at:dollar])
+        if text.startswith("${", dollar):
+            value, at = _expand_braced(text, dollar, variables, unset, depth)
+        elif name := _NAME.match(text, dollar + 1):
+            value, at = _look_up(name[0], variables, unset), name.end()
         else:
-            parts.append("$")
-            at += 1
-    return "".join(parts), at
+            value, at = "$", dollar + (2 if text.startswith("$$", dollar) else 1)
+        parts.append(value)
+    return "".join([*parts, text[at:]])
 
 
 def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], depth: int) -> tuple[str, int]:
-    """Return the value of the form ``${…}`` at `at`, and where it ends."""
+    """Return the value of the form ``${…}`` at `at`, and where it ends. A word that is not used is not read."""
     name = _NAME.match(text, at + 2)
     if name is None:
         raise _make_syntax_error(text)
     if text.startswith("}", name.end()):
         return _look_up(name[0], variables, unset), name.end() + 1
     operator = _OPERATOR.match(text, name.end())
-    if operator is None:
+    if operator is None or (end := _find_closing(text, operator.end())) < 0:
         raise _make_syntax_error(text)
-    given = variables.values.get(name[0])
+    given, sign = variables.values.get(name[0]), operator[0][-1]
     has_value = bool(given) if operator[0].startswith(":") else given is not None
-    uses_word = has_value is (operator[0][-1] == "+")
-    # A word that is not used must not report its own variables.
-    word, end = _read(text, operator.end(), variables, unset if uses_word else set(), depth=depth + 1)
-    if not text.startswith("}", end):
-        raise _make_syntax_error(text)
-    if operator[0][-1] == "?" and not has_value:
+    if has_value is not (sign == "+"):
+        return variables.use(name[0]), end + 1
+    word = _expand(text[operator.end() : end], variables, unset, depth=depth + 1)
+    if sign == "?":
         raise ComposeError(f"the variable {name[0]} is required{f': {word}' if word else ''}")
-    if operator[0][-1] == "+":
-        return (word if has_value else ""), end + 1
-    return (variables.use(name[0]) if has_value else word), end + 1
+    return word, end + 1
+
+
+def _find_closing(text: str, at: int) -> int:
+    """Return where the word at `at` ends: at the brace that balances the form, else at the line's last one, else -1."""
+    depth, last = 1, -1
+    for found in _BRACE.finditer(text, at):
+        if found[0] == "\n":
+            if last >= 0:
+                break
+            continue
+        last = found.end() - 1 if found[0].endswith("}") else last
+        depth += 1 if found[0].startswith("{") else -1
+        if not depth:
+            break
+    return last
 
 
 def _look_up(name: str, variables: _Variables, unset: set[str]) -> str:

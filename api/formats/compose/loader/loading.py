@@ -39,11 +39,13 @@ class Folder(Struct, frozen=True):
     Attributes:
         parts: the relative paths that services mount; "" is the whole directory.
         read_only: whether all of them are mounted read-only.
+        on_all_nodes: whether the volume should be of type `folder`.
     """
 
     path: Path
     parts: frozenset[str] = frozenset({""})
     read_only: bool = False
+    on_all_nodes: bool = False
 
 
 class Project(Struct, frozen=True, kw_only=True):
@@ -55,6 +57,7 @@ class Project(Struct, frozen=True, kw_only=True):
         beside: the paths outside of the project's folder that the files name relative to it.
         folders: the volumes that stand for files of the project, by name.
         embedded: the local files whose contents are configs, and the empty files and directories beside them.
+        inactive: the services whose profiles are not chosen.
     """
 
     name: str
@@ -64,6 +67,12 @@ class Project(Struct, frozen=True, kw_only=True):
     beside: frozenset[Path] = frozenset()
     folders: Mapping[str, Folder] = {}
     embedded: frozenset[Path] = frozenset()
+    inactive: tuple[str, ...] = ()
+
+    @property
+    def deployed_document(self) -> dict[str, Any]:
+        """`document` as a deploy sends it: with the names of the services that it must not delete."""
+        return {**self.document, "x-hivemind-inactive": list(self.inactive)} if self.inactive else self.document
 
 
 class _Scope(Struct, frozen=True, kw_only=True):
@@ -131,6 +140,7 @@ def _load(
         warnings=(*unset, *loader.warnings),
         variables=variables,
         beside=frozenset(loader.beside),
+        inactive=tuple(each for each in document.get("services", {}) if each not in services),
     )
 
 

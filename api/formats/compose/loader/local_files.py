@@ -96,6 +96,7 @@ class _Embedding:
             document = {**document, kind: contents}
         services = {name: self._embed_service(name, service) for name, service in document["services"].items()}
         return Project(
+            inactive=self._project.inactive,
             name=self._project.name,
             document={
                 **document,
@@ -218,10 +219,10 @@ class _Embedding:
         return _encode_text(data)
 
     def _add_volume(self, place: Place, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
-        is_alone = place.volume != self._layout.make_name("volumes", place.root)
+        is_alone = place.volume != self._layout.make_name("volumes", place.root, ".ro" * place.on_all_nodes)
         self._claim(place.volume, source if is_alone else place.root)
         read_only = bool(mount.get("read_only"))
-        known = self._folders.get(place.volume, Folder(place.root, parts=frozenset(), read_only=True))
+        known = self._folders.get(place.volume, Folder(place.root, frozenset(), True, place.on_all_nodes))
         self._folders[place.volume] = replace(
             known, parts=known.parts | {place.sub_path}, read_only=known.read_only and read_only
         )

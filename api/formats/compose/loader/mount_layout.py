@@ -2,7 +2,7 @@
 
 A path is in a volume if containers keep data in it, if it is too large for configs, or if it has the same files as
 such data: of nested paths, the outermost has the volume, and the inner ones are parts of it. A volume that the stack
-has already keeps its path.
+has already keeps its path. Files that no container writes get a volume that every node can mount.
 """
 
 from __future__ import annotations
@@ -36,11 +36,13 @@ class Place(Struct, frozen=True):
     Attributes:
         root: the local directory that the top of the volume stands for.
         sub_path: the mounted path below it; "" for the whole volume.
+        on_all_nodes: whether the volume should be of type `folder`.
     """
 
     volume: str
     root: Path
     sub_path: str = ""
+    on_all_nodes: bool = False
 
 
 def list_local_mounts(project: Project, folder: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
@@ -108,6 +110,14 @@ class MountLayout:
     def _place_file(self, path: Path) -> Place:
         return Place(self.make_name("volumes", path, ".file"), path.parent, path.name)
 
+    def _place_on_all_nodes(self, path: Path) -> Place:
+        """The name is not that of a local volume, which the path needs as soon as a service writes to it."""
+        as_file = Place(self.make_name("volumes", path, ".file.ro"), path.parent, path.name, on_all_nodes=True)
+        # A node that reads a stack's file does not have the path.
+        if path.is_file() or (not path.exists() and as_file.volume in self._volumes):
+            return as_file
+        return Place(self.make_name("volumes", path, ".ro"), path, on_all_nodes=True)
+
     def _find_own(self, path: Path) -> Place | None:
         """Return the stack's volume for exactly this path. For a path that nothing writes, a name is not enough."""
         places = [self._place_folder(path)] * (not path.is_file()) + [self._place_file(path)] * (not path.is_dir())
@@ -118,13 +128,18 @@ class MountLayout:
 
     def _choose_place(self, path: Path) -> Place | None:
         fits = path.stat().st_size <= MAX_BYTES if path.is_file() else self.list_contents(path) is not None
+        is_data = path in self._data or path in self._around_data
+        is_near_data = is_data or not self._data.isdisjoint(path.parents)
+        if not is_near_data and path not in self.written:
+            place = self._place_on_all_nodes(path)
+            if place.volume in self._volumes or (self._copies and not fits and _has_files(path)):
+                return place
         if not self._copies and (fits or path.is_file()):
             return None
-        is_data = path in self._data or path in self._around_data
-        if is_data or not self._data.isdisjoint(path.parents):
+        if is_near_data:
             for outer in path.parents:
-                if (place := self._find_outer(path, outer)) is not None:
-                    return replace(place, sub_path=str(path.relative_to(place.root)))
+                if (around := self._find_outer(path, outer)) is not None:
+                    return replace(around, sub_path=str(path.relative_to(around.root)))
         if fits and not is_data:
             return None
         return self._place_file(path) if path.is_file() else self._place_folder(path)
@@ -152,6 +167,10 @@ class MountLayout:
         sizes = [status.st_size for _, status in read_entries(filter(Path.is_file, found), Path.stat)]
         fits = len(found) <= _MOST_ENTRIES and 0 < len(sizes) <= _MOST_FILES and sum(sizes) <= MAX_BYTES
         return sorted(found) if fits else None
+
+
+def _has_files(path: Path) -> bool:
+    return path.is_file() or (path.is_dir() and any(path.iterdir()))
 
 
 def _looks_like_data(file: Path) -> bool:

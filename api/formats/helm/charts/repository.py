@@ -20,7 +20,7 @@ from api.formats.helm.charts.registry import fetch_from_registry
 from runtime.engine.errors import LoginUnavailable
 from runtime.engine.registry_client import basic_authorization
 from runtime.engine.registry_login import NoLogins, RegistryLogins
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, describe_error
 from runtime.user_urls import UserUrls
 
 T = TypeVar("T")
@@ -73,7 +73,7 @@ async def _ask(
             async with urls.client(timeout_s=_TIMEOUT_S, follow_redirects=True) as client:
                 return await work(Source(client, repository, logins or NoLogins()))
     except REQUEST_ERRORS as error:
-        raise ChartError(f"repository {repository}: {str(error) or type(error).__name__}") from None
+        raise ChartError(f"repository {repository}: {describe_error(error)}") from None
     except trio.TooSlowError:
         raise ChartError(f"repository {repository} did not answer within {_TIMEOUT_S:g} s") from None
 

@@ -16,7 +16,7 @@ from api.formats.compose.loader.errors import ComposeError
         ("  export A = VAL  ", "VAL"),
         ("A=VAL # comment", "VAL"),
         ("A=VAL# not a comment", "VAL# not a comment"),
-        ("A=#only a comment", ""),
+        ("A=#s3cret", "#s3cret"),
         ("A=a b=c", "a b=c"),
         ("A='VAL' # comment", "VAL"),
         ('A="VAL # not a comment"', "VAL # not a comment"),

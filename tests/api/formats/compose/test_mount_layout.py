@@ -106,7 +106,23 @@ def test_a_read_only_folder_is_a_directory_with_nothing_but_its_files(tmp_path):
 def test_a_file_with_data_has_a_volume(tmp_path, name, content, mode):
     write(tmp_path, {name: content})
     project = embed(tmp_path, {"a": [f"./{name}:/m:{mode}"]})
-    assert (places(project), project.warnings) == ({"a": [(f"{name}.file", name)]}, ())
+    assert (places(project), project.warnings) == ({"a": [(f"{name}.file" + ".ro" * (mode == "ro"), name)]}, ())
+
+
+def test_a_large_folder_is_on_all_nodes_only_while_no_service_writes_to_it(tmp_path):
+    write(tmp_path, {"site/photo": "x" * 900_000, "site/uploads/old": "x"})
+    project = embed(tmp_path, {"a": ["./site:/m:ro"]})
+    assert (places(project), project.folders["site.ro"].on_all_nodes) == ({"a": [("site.ro", "")]}, True)
+    for writer in ("./site:/m", "./site/uploads:/m"):
+        project = embed(tmp_path, {"a": ["./site:/m:ro"], "b": [writer]}, volumes={"site.ro": True})
+        assert [(name, each.on_all_nodes) for name, each in project.folders.items()] == [("site", False)]
+
+
+@pytest.mark.parametrize("volume", ["site", "site.ro"])
+@pytest.mark.parametrize("copies", [True, False])
+def test_a_read_only_folder_keeps_its_volume_without_its_files(tmp_path, volume, copies):
+    project = embed(tmp_path, {"a": ["./site:/m:ro"]}, volumes={volume: True}, copies=copies)
+    assert places(project) == {"a": [(volume, "")]}
 
 
 @pytest.mark.parametrize(

@@ -81,9 +81,27 @@ P.q=1
         "K": "two wordsdef",
         "P.q": "1",
     }
-    assert parse_env_variables(text.replace("\n", "\r\n"), {"HOME": "/root"}) == parse_env_variables(
-        text, {"HOME": "/root"}
-    )
+    for end, inside in (("\r\n", "\r\n"), ("\r", "\n")):
+        expected = parse_env_variables(text, {"HOME": "/root"}) | {"J": f"multi{inside}line"}
+        assert parse_env_variables(text.replace("\n", end), {"HOME": "/root"}) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "value"),
+    [
+        ("X=#s3cret", "#s3cret"),
+        ("X= # note", "# note"),
+        ("X=a\t#b #c", "a\t#b"),
+        (r'X="\a\b\f\v\c\0101\018\0"', "\a\b\f\v\\cA\\18\\"),
+        ('X=${A:-{"a": {"b": 1}}}', "1"),
+        ('X=${NONE:-{"a": {"b": 1}}}', '{"a": {"b": 1}}'),
+        ("X=${A:-{}}", "1"),
+        ("X=${A:-${NONE:?not needed}}", "1"),
+        ("9LIVES=9\nlist[0]=0\nÜBER=ü\nX=${A}", "1"),
+    ],
+)
+def test_what_the_comparison_with_compose_has_found(line: str, value: str) -> None:
+    assert parse_env_variables(line, SET)["X"] == value
 
 
 def test_the_raw_format_has_no_quotes_and_variables() -> None:

@@ -18,7 +18,7 @@ func (c *Client) Alert(ctx context.Context, id string) (*types.Alert, error) {
 	return one[types.Alert](ctx, c, get, "/alerts/"+part(id), nil)
 }
 
-// AcknowledgeAlert acknowledges an alert. The alert itself ends when its cause does.
+// AcknowledgeAlert acknowledges an alert. The alert itself ends when its cause does; disk-reverted ends now.
 func (c *Client) AcknowledgeAlert(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/alerts/"+part(id)+"/acknowledge", nil)
 }

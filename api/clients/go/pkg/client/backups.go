@@ -38,6 +38,12 @@ func (c *Client) RunBackup(ctx context.Context, name string) (*types.BackupStart
 	return one[types.BackupStarted](ctx, c, post, "/backup-schedules/"+part(name)+"/run", nil)
 }
 
+// VerifyBackup haves the volume's node read the newest backup back whole. The schedule's last_verification gets the
+// result.
+func (c *Client) VerifyBackup(ctx context.Context, name string) (*types.BackupStarted, error) {
+	return one[types.BackupStarted](ctx, c, post, "/backup-schedules/"+part(name)+"/verify", nil)
+}
+
 // StoredBackups lists the stored backups of a schedule, newest first.
 func (c *Client) StoredBackups(ctx context.Context, name string, query Query) (*Page[types.StoredBackup], error) {
 	return list[types.StoredBackup](ctx, c, "/backup-schedules/"+part(name)+"/backups", "backups", query)

@@ -107,6 +107,20 @@ func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)
 }
 
+// PreviewReplacement says what a restore, a rollback, a reset or an undo would lose, and whether that is kept. It
+// changes nothing.
+func (c *Client) PreviewReplacement(ctx context.Context, name string) (*types.Replacement, error) {
+	return one[types.Replacement](ctx, c, get, "/volumes/"+part(name)+"/replacement", nil)
+}
+
+// UndoVolume gives a volume the data back that the last restore, rollback, reset or deploy of a folder has replaced.
+func (c *Client) UndoVolume(ctx context.Context, name, keptCopy string) (*types.Done, error) {
+	body := struct {
+		KeptCopy string `json:"kept_copy,omitempty"`
+	}{keptCopy}
+	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/undo", body)
+}
+
 // KeptCopies lists the kept copies of volumes, oldest first.
 func (c *Client) KeptCopies(ctx context.Context, query Query) (*Page[types.KeptCopy], error) {
 	return list[types.KeptCopy](ctx, c, "/kept-copies", "kept_copies", query)

@@ -96,7 +96,8 @@ type Deployment struct {
 	// may stop all of them by default.
 	MinAvailable Quantity `json:"min_available,omitempty"`
 	// RescheduleAfter: how long replicas on a lost node are awaited before they start on other nodes. By default not at
-	// all; a replica that is the only writer of a network volume waits until its node is back or removed.
+	// all, and 5 minutes for a replica that is global, or writes to an anonymous volume or a path of its node. A
+	// replica that is the only writer of a network volume waits until its node is back or removed.
 	RescheduleAfter Quantity `json:"reschedule_after,omitempty"`
 	// UpdateStrategy: how new versions replace old ones.
 	UpdateStrategy *Strategy `json:"update_strategy,omitempty"`

@@ -26,25 +26,31 @@ type BackupSchedule struct {
 	// Failures: the number of failed backups since the last one that succeeded.
 	Failures int `json:"failures"`
 	// Skipped: the last backup that was left out, and why.
-	Skipped      string        `json:"skipped"`
-	NextBackupAt *time.Time    `json:"next_backup_at"`
-	CreatedAt    time.Time     `json:"created_at"`
-	UpdatedAt    time.Time     `json:"updated_at"`
-	Last         *BackupResult `json:"last"`
-	Spec         *BackupSpec   `json:"spec"`
+	Skipped      string     `json:"skipped"`
+	NextBackupAt *time.Time `json:"next_backup_at"`
+	CreatedAt    time.Time  `json:"created_at"`
+	UpdatedAt    time.Time  `json:"updated_at"`
+	// Verification: the status of the last one, as Status; null before the first.
+	Verification string `json:"verification"`
+	// VerifiedAt: when the last verification has ended.
+	VerifiedAt       *time.Time    `json:"verified_at"`
+	Last             *BackupResult `json:"last"`
+	Spec             *BackupSpec   `json:"spec"`
+	LastVerification *BackupResult `json:"last_verification"`
 }
 
 // BackupSpec is a backup schedule to create, or to replace another one.
 type BackupSpec struct {
-	Name        string          `json:"name"`
-	Volume      string          `json:"volume"`
-	Schedule    string          `json:"schedule"`
-	TimeZone    string          `json:"time_zone,omitempty"`
-	Compression string          `json:"compression,omitempty"`
-	Keep        BackupRetention `json:"keep"`
-	Suspended   bool            `json:"suspended,omitempty"`
-	Timeout     string          `json:"timeout,omitempty"`
-	Target      BackupTarget    `json:"target"`
+	Name           string          `json:"name"`
+	Volume         string          `json:"volume"`
+	Schedule       string          `json:"schedule"`
+	TimeZone       string          `json:"time_zone,omitempty"`
+	Compression    string          `json:"compression,omitempty"`
+	Keep           BackupRetention `json:"keep"`
+	Suspended      bool            `json:"suspended,omitempty"`
+	Timeout        string          `json:"timeout,omitempty"`
+	VerifySchedule string          `json:"verify_schedule,omitempty"`
+	Target         BackupTarget    `json:"target"`
 	// Passphrase: encrypts the backups. It is never returned. A change without it keeps the stored one; "" turns
 	// encryption off.
 	Passphrase *string `json:"passphrase,omitempty"`
@@ -58,7 +64,8 @@ type BackupSpec struct {
 }
 
 // BackupRetention is part of what POST /backup-schedules takes. Which backups are kept: the newest Count, unless they
-// are older than Age. The newest backup is always kept. Without both limits, all backups are kept.
+// are older than Age. The newest three are kept whatever their age, unless Count is lower. Without both limits, all
+// backups are kept.
 type BackupRetention struct {
 	Count int    `json:"count,omitempty"`
 	Age   string `json:"age,omitempty"`
@@ -98,7 +105,7 @@ type BackupDump struct {
 	rest string // of a newer server
 }
 
-// BackupResult is the result of a backup.
+// BackupResult is the result of a backup, or of a verification.
 type BackupResult struct {
 	Number     int       `json:"number"`
 	NodeID     string    `json:"node_id"`
@@ -114,7 +121,7 @@ type BackupResult struct {
 	Message string `json:"message"`
 }
 
-// BackupStarted is the number of a started backup.
+// BackupStarted is the number of a started backup or verification.
 type BackupStarted struct {
 	Name    string `json:"name"`
 	Number  int    `json:"number"`

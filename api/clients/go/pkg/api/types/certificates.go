@@ -13,7 +13,7 @@ type Certificate struct {
 	Domains []string `json:"domains,omitempty"`
 	// Source: uploaded, or who issues it to the cluster: an acme server, or the cluster itself.
 	Source string `json:"source,omitempty"`
-	// Status: pending while there is none yet.
+	// Status: pending while there is none yet, or it is not valid yet.
 	Status string `json:"status,omitempty"`
 	// Reason: why there is none, or why it is not renewed, in the words of the ACME server; else what may keep clients
 	// from trusting it. "" if all is well.

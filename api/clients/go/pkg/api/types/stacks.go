@@ -21,8 +21,11 @@ type Stack struct {
 	Source *StackSource `json:"source,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
-	// Prune: whether to delete the apps that are not in the project any more.
+	// Prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
+	// project has none of the stack's services, and so is probably another one.
 	Prune *bool `json:"prune,omitempty"`
+	// Pull: whether to look up all tags again, so that services with a new image are updated.
+	Pull bool `json:"pull,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun  bool             `json:"dry_run,omitempty"`
 	Message string           `json:"message,omitempty"`
@@ -43,7 +46,8 @@ type StackSource struct {
 	// Owner: the user whose rights the deploys have; null if that user was deleted.
 	Owner      string `json:"owner,omitempty"`
 	HasWebhook *bool  `json:"has_webhook,omitempty"`
-	// PollInterval: how often to look for a new commit or tag, such as 5m; by default never.
+	// PollInterval: how often to look for a new commit or tag, such as 1m; by default every 5 minutes if the stack has
+	// a webhook, and else never.
 	PollInterval Quantity `json:"poll_interval,omitempty"`
 	// CommitHash: of the last deploy that has succeeded; null before the first one.
 	CommitHash string `json:"commit_hash,omitempty"`
@@ -59,6 +63,10 @@ type StackSource struct {
 	Drift []Drift `json:"drift,omitempty"`
 	// LastRun: the newest run; null before the first one.
 	LastRun *StackRun `json:"last_run,omitempty"`
+	// SeenAt: when a poll or a deploy has last read the repository, to some minutes; null if none has.
+	SeenAt *time.Time `json:"seen_at,omitempty"`
+	// PollError: why the latest polls have failed; null if they have not.
+	PollError string `json:"poll_error,omitempty"`
 	// RepositorySecret: the name of a secret in the stack's namespace with the login for the repository.
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	// TriggerConfig: what begins a run; by default all pushes to the branch that change the stack's folder.

@@ -213,6 +213,8 @@ type SyncReport struct {
 	Complete bool `json:"complete"`
 	// UpToDate: whether a sync would neither change nor record anything.
 	UpToDate bool `json:"up_to_date"`
+	// Kept: what has become of the files that were replaced; "" if none were.
+	Kept string `json:"kept"`
 }
 
 // StoredSource is the scheduled backup from which a volume is restored.
@@ -221,9 +223,28 @@ type StoredSource struct {
 	// Backup: the name of a stored backup, by default the newest.
 	Backup string `json:"backup,omitempty"`
 	Node   string `json:"node,omitempty"`
+	// RequireUndo: whether a dump is refused if the present data cannot be kept. By default the answer only says so.
+	RequireUndo *bool `json:"require_undo,omitempty"`
 }
 
-// KeptCopy is a copy of a volume's data that is not in use, and that stays until a user restores or deletes it.
+// Replacement is answered by GET /volumes/{volume_name}/replacement. What an order would do to the data of a volume.
+type Replacement struct {
+	Name      string `json:"name"`
+	Namespace string `json:"namespace"`
+	// Source: the name of the backup or the snapshot, or the id of the kept copy, that the order takes.
+	Source string `json:"source"`
+	// DataAt: the time of the data in Source.
+	DataAt *time.Time `json:"data_at"`
+	// LosesData: whether the volume has data, which the order replaces.
+	LosesData bool `json:"loses_data"`
+	// IsKept: whether that data is kept.
+	IsKept bool `json:"is_kept"`
+	// Message: all of this in sentences.
+	Message string `json:"message"`
+}
+
+// KeptCopy is a copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it
+// expires.
 type KeptCopy struct {
 	ID string `json:"id"`
 	// Volume: the volume that had the data. It may no longer exist.
@@ -240,4 +261,8 @@ type KeptCopy struct {
 	// ChangedAt: the time of the newest change in it.
 	ChangedAt *time.Time `json:"changed_at"`
 	KeptAt    time.Time  `json:"kept_at"`
+	// ExpiresAt: when the copy is deleted at the latest; null unless it is only kept for an undo.
+	ExpiresAt *time.Time `json:"expires_at"`
+	// IsUndo: whether POST /volumes/{volume_name}/undo goes back to this copy.
+	IsUndo bool `json:"is_undo"`
 }

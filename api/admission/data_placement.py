@@ -1,0 +1,57 @@
+"""Keeps the data of volumes on the nodes of their tenant, wherever a user's request puts it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.http.errors import Conflict
+from consensus import commands
+from consensus.model.node import TENANT_LABEL
+from consensus.queries.volume_groups import find_group
+from consensus.store.state import State
+
+
+def may_hold(state: State, namespace: str, node_id: str) -> bool:
+    """Return whether data of the namespace may be on the node. Commands report nodes that do not exist."""
+    return node_id not in state.nodes or state.nodes[node_id].belongs_to(state.find_node_tenant(namespace))
+
+
+def require_place(state: State, namespace: str, node_id: str) -> None:
+    """Raise Conflict if data of the namespace must not come to the node."""
+    if not may_hold(state, namespace, node_id):
+        tenant = state.find_node_tenant(namespace)
+        wanted = f"has the label {TENANT_LABEL}={tenant}" if tenant else "is not reserved for a tenant"
+        raise Conflict(f"node: the volumes of namespace {namespace!r} need a node that {wanted}, unlike {node_id}")
+
+
+def admit_placement(state: State, command: commands.AnyCommand) -> None:
+    """Raise Conflict if the command gives a volume a node of another tenant. Data that is there already may stay."""
+    for namespace, node_id in _list_places(state, command):
+        require_place(state, namespace, node_id)
+
+
+def _list_places(state: State, command: commands.AnyCommand) -> Iterator[tuple[str, str]]:
+    match command:
+        case commands.Batch():
+            for each in command.commands:
+                yield from _list_places(state, each)
+        case commands.CreateVolume(volume=volume) if volume.node_id is not None and volume.cloned_from is None:
+            yield volume.namespace, volume.node_id
+        case commands.BindVolume():
+            yield from _list_move(state, command.name, command.node_id)
+        case commands.BeginHandover():
+            yield from _list_move(state, command.volume, command.to)
+        case commands.PromoteCopy() if (group := find_group(state, command.volume)) is not None:
+            chosen = [command.node_id] if command.node_id else group.mirror_ids
+            if not any(may_hold(state, group.namespace, each) for each in chosen):
+                yield from ((group.namespace, each) for each in chosen)
+        case commands.RestoreKeptCopy() | commands.UndoVolume() if copy := state.kept_copies.get(command.copy_id):
+            if copy.volume in state.volumes:
+                yield from _list_move(state, copy.volume, copy.node_id)
+            else:
+                yield copy.namespace, copy.node_id
+
+
+def _list_move(state: State, name: str, node_id: str) -> Iterator[tuple[str, str]]:
+    if (volume := state.volumes.get(name)) is not None and volume.node_id != node_id:
+        yield volume.namespace, node_id

@@ -1,0 +1,198 @@
+"""Warns of numbers that would delete history, end a protection or fill a limit at once. Pure.
+
+They are accepted, because scripts may mean them. A test finds each number of the API that has no rule here, and is not
+listed there as harmless.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import Any, Literal
+
+from msgspec import Struct
+
+from consensus import clock
+from consensus.commands import AnyCommand, SetSetting
+from consensus.log.struct_fields import list_fields, may_contain
+from consensus.model.quantity import duration_s, duration_text, memory_bytes, size_text
+from consensus.model.schedule import next_due_s, schedule_problems
+
+_MINUTE_S, _HOUR_S, _DAY_S, _MIB = 60, 3600, 86400, 1 << 20
+_MOST_WARNINGS = 20
+
+
+class Rule(Struct, frozen=True):
+    """Values below `least` or above `most` have `effect`. With `zero_lifts`, 0 means that there is no limit."""
+
+    kind: Literal["duration", "size", "count"]
+    least: float
+    effect: str
+    most: float = math.inf
+    zero_lifts: bool = False
+
+
+_MEMORY = Rule("size", 4 * _MIB, "the containers are killed for lack of memory as soon as they start", zero_lifts=True)
+_VOLUME = Rule("size", _MIB, "the volume is full at once", zero_lifts=True)
+_QUOTA = "the tenant can start nothing new; null lifts a quota"
+_MAX_LOSS = Rule("duration", 5, "a failover never happens, or loses that much without a person's order", most=_DAY_S)
+_LIFETIME = Rule("duration", 10 * _MINUTE_S, "it stops working almost at once")
+_RUNS = Rule("count", 1, "each such run is deleted with its logs as soon as it ends")
+_CONTAINERS = ("AppSpec", "JobSpec", "SideContainer")
+_POLICIES = ("PolicyRequest", "CreateBody", "VolumeChangeBody")
+RULES: Mapping[tuple[str, str], Rule] = {
+    ("Retention", "age"): Rule("duration", _HOUR_S, "each backup deletes all earlier ones but the newest three"),
+    ("Retention", "count"): Rule("count", 2, "each backup deletes the one before, also if the data is damaged by then"),
+    ("ScheduleBody", "timeout"): Rule("duration", 2 * _MINUTE_S, "each backup or restore that takes longer fails"),
+    **{(name, "max_loss"): _MAX_LOSS for name in _POLICIES},
+    **{(name, "size"): _VOLUME for name in ("CreateBody", "VolumeChangeBody", "ScratchMount")},
+    ("Defaults", "volume_size"): _VOLUME,
+    **{(name, "memory_limit"): _MEMORY for name in ("Resources", "Defaults")},
+    **{(name, "shm_size"): Rule("size", 64 << 10, "/dev/shm is full at once", zero_lifts=True) for name in _CONTAINERS},
+    **{(name, "pids_limit"): Rule("count", 2, "the container can start no process or thread") for name in _CONTAINERS},
+    ("LogRotation", "max_size"): Rule("size", 4096, "the logs are deleted almost as soon as they are written"),
+    ("HttpRoute", "max_body"): Rule("size", 1024, "almost all forms and uploads are refused", zero_lifts=True),
+    **{
+        (name, field): Rule("size", _MIB, _QUOTA)
+        for name in ("Quotas", "QuotasBody")
+        for field in ("memory_limit", "storage_limit")
+    },
+    **{
+        (name, field): Rule("count", 0.001, _QUOTA)
+        for name in ("Quotas", "QuotasBody")
+        for field in ("cpu_limit", "max_containers")
+    },
+    **{(name, "max_services"): Rule("count", 1, _QUOTA) for name in ("Quotas", "QuotasBody")},
+    **{("KeptRuns", field): _RUNS for field in ("succeeded", "failed")},
+    ("PipelineRuns", "history"): Rule("count", 2, "each run deletes the one before, so nothing can be rolled back to"),
+    ("PipelineCache", "size"): Rule("size", _MIB, "the cache is emptied after each run"),
+    ("PreviewSettings", "lifetime"): Rule(
+        "duration", 10 * _MINUTE_S, "previews are deleted with their volumes almost at once"
+    ),
+    **{
+        (name, "remove_after"): Rule("duration", _MINUTE_S, "machines are deleted as soon as they are idle")
+        for name in ("NodePool", "NodePoolBody")
+    },
+    **{(name, "expires_in"): _LIFETIME for name in ("KeyBody", "JoinTokenBody")},
+    **{
+        (name, field): _LIFETIME
+        for name in ("LoginProvider", "LoginProviderBody")
+        for field in ("session_lifetime", "offline_lifetime")
+    },
+}
+"""By the name of a Struct of a request, and its field."""
+SETTINGS: Mapping[str, Rule] = {
+    "images.max_unused_s": Rule("duration", 10 * _MINUTE_S, "nodes delete the images that a rollback needs"),
+    "images.min_free": Rule("count", 0, "nodes delete every unused image", most=0.6),
+    "volumes.max_loss_s": _MAX_LOSS,
+    "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its copies of volumes"),
+    "volumes.update_snapshots": Rule("count", 1, "no snapshot protects a volume from an update"),
+    "volumes.undo_s": Rule("duration", _HOUR_S, "what restores and deploys have replaced is deleted after so long"),
+}
+_SCHEDULES = ("schedule", "verify_schedule")
+_CRON_RANGES = (60, 24, 31, 12, 7)
+_STEP = re.compile(r"/0*([0-9]+)")
+
+
+def judge_body(body: object) -> list[str]:
+    """Return the warnings about a request's decoded body."""
+    warnings = list(_judge_value(body, "")) if isinstance(body, Struct) and _list_judged(type(body)) else []
+    return warnings[:_MOST_WARNINGS]
+
+
+def judge_command(command: AnyCommand) -> list[str]:
+    """Return the warnings about a setting, whose key is not in the body."""
+    if isinstance(command, SetSetting) and command.key in SETTINGS:
+        return list(_judge(command.key, command.value, SETTINGS[command.key], has_units=False))
+    return []
+
+
+def _is_judged(kind: type[Struct], name: str) -> bool:
+    return (kind.__name__, name) in RULES or name in _SCHEDULES
+
+
+@cache
+def _list_judged(kind: type[Struct]) -> list[str]:
+    """Return the fields that have a rule, or may contain some that have. A body may have thousands of others."""
+
+    def has_rule(inner: type[Struct]) -> bool:
+        return any(_is_judged(inner, name) for name in inner.__struct_fields__)
+
+    return [
+        each.name for each in list_fields(kind) if _is_judged(kind, each.name) or may_contain(each.structs, has_rule)
+    ]
+
+
+def _judge_value(value: Any, path: str) -> Iterator[str]:
+    if isinstance(value, list | tuple):
+        for number, item in enumerate(value):
+            yield from _judge_value(item, f"{path.removesuffix('.')}[{number}].")
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            yield from _judge_value(item, f"{path}{key}.")
+    elif isinstance(value, Struct):
+        for name in _list_judged(type(value)):
+            inner, rule = getattr(value, name), RULES.get((type(value).__name__, name))
+            if rule is not None:
+                yield from _judge(path + name, inner, rule)
+            elif name in _SCHEDULES and isinstance(inner, str):
+                yield from _judge_steps(path + name, inner)
+            else:
+                yield from _judge_value(inner, f"{path}{name}.")
+        yield from _judge_together(value, path)
+
+
+def _judge(field: str, value: object, rule: Rule, *, has_units: bool = True) -> Iterator[str]:
+    if not isinstance(value, str | int | float):
+        return
+    try:
+        amount = float({"duration": duration_s, "size": memory_bytes, "count": float}[rule.kind](value))  # type: ignore[operator]
+    except (ValueError, OverflowError):
+        return  # The request is refused for it.
+    if rule.least <= amount <= rule.most or (rule.zero_lifts and not amount):
+        return
+    text = str(value).strip()[:40]
+    if rule.kind == "count":
+        yield f"{field}: with {text}, {rule.effect}"
+        return
+    meaning = duration_text(amount) if rule.kind == "duration" else size_text(int(amount))
+    guess = _guess(text, amount, rule, has_units=has_units) if 0 < amount < rule.least else ""
+    yield f"{field}: {text} means {meaning}, so {rule.effect}{guess}"
+
+
+def _guess(text: str, amount: float, rule: Rule, *, has_units: bool) -> str:
+    """Return the end of a warning, with what the user has probably meant."""
+    if rule.kind == "size":
+        return f"; for megabytes write {text}M, for gigabytes {text}G" if text.isdecimal() else ""
+    if not has_units:
+        return f"; for {amount:g} days write {amount * _DAY_S:.0f}"
+    if text.isdecimal():
+        return f"; for hours write {text}h, for days {text}d"
+    months = re.fullmatch(r"([0-9]+)m", text)
+    return f"; m stands for minutes, so for months write {int(months[1]) * 30}d" if months else ""
+
+
+def _judge_steps(field: str, schedule: str) -> Iterator[str]:
+    parts = schedule.split()
+    for part, size in zip(reversed(parts), reversed((60, *_CRON_RANGES)), strict=False):
+        if len(parts) >= len(_CRON_RANGES) and any(len(step) > 2 or int(step) > size for step in _STEP.findall(part)):
+            yield (
+                f"{field}: a step does not count on beyond its field, which has {size} values, so {part[:20]} is due"
+                " only at the first of them; for longer periods use the next field, as in 0 */2 * * *"
+            )
+
+
+def _judge_together(value: Any, path: str) -> Iterator[str]:
+    kind = type(value).__name__
+    if kind in _POLICIES and getattr(value, "pooled", None) is False and (getattr(value, "copies", None) or 1) > 1:
+        yield f"{path}pooled: false has no effect, since a volume with copies is always in the storage pool"
+    if kind == "ScheduleBody" and not any((*schedule_problems(value.schedule, "UTC"), *value.keep.problems())):
+        first_s = next_due_s(value.schedule, "UTC", clock.now_s())
+        period_s = next_due_s(value.schedule, "UTC", first_s) - first_s if math.isfinite(first_s) else math.inf
+        if _HOUR_S <= value.keep.age_s < period_s < math.inf:
+            yield (
+                f"{path}keep.age: {duration_text(value.keep.age_s)} is less than the {duration_text(period_s)} between"
+                " two backups, so only the newest three are kept"
+            )

@@ -1,0 +1,30 @@
+"""Finds values that SOPS has encrypted, which an app would take for its passwords. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import Wanted
+
+_CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]*,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:\w+\]")
+_REFUSAL = "is encrypted by SOPS, which a deploy does not decrypt: give it the output of `sops decrypt`"
+_MOST_NAMED = 5
+
+
+def note_ciphertext(wanted: Wanted) -> list[Note]:
+    """Return refusals for variables and secrets that are ciphertext.
+
+    Files with more in them are left alone, since an app may run SOPS itself.
+    """
+    places = [place for place, text in _list_values(wanted) if _CIPHERTEXT.fullmatch(text)]
+    return [Note(place, _REFUSAL, refused=True) for place in places[:_MOST_NAMED]]
+
+
+def _list_values(wanted: Wanted) -> Iterator[tuple[str, str]]:
+    for spec in wanted.workloads:
+        for container in (spec, *spec.side_containers):
+            yield from ((f"{spec.name}: variable {name}", text) for name, text in container.env.items())
+    for name, secret in wanted.secrets.items():
+        yield f"secret {name}", (secret.content or "").strip()

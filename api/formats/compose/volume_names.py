@@ -1,0 +1,92 @@
+"""Finds the volume that `name:` means, whatever its key is today. Pure.
+
+Volumes are called by the key that they had when they were made, and have their `name:` as a label. Those of released
+versions have no such label.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.compose.model import ComposeProject, ComposeVolume
+from api.views.stack import LABEL
+from consensus.model.namespace import short
+from consensus.model.volume import Volume
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_key
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+NAME_LABEL = "hivemind.compose-name"
+
+
+def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tuple[ComposeProject, list[Note]]:
+    """Return the project with the cluster's names in place of the keys of volumes with `name:`, and notes on them."""
+    named = {key: each for key, each in project.volumes.items() if each and each.name and not each.external}
+    if not named:
+        return project, []
+    present = {short(key): state.volumes[key] for key in sorted(list_keys(state, "volumes", stack))}
+    present = {name: volume for name, volume in present.items() if volume.cloned_from is None}
+    labelled = {volume.labels[NAME_LABEL]: name for name, volume in present.items() if NAME_LABEL in volume.labels}
+    keys, notes = dict[str, str](), []
+    for key, declared in named.items():
+        name, own = str(declared.name), key.lower()
+        if name not in labelled:
+            earlier = (own, name.removeprefix(f"{stack}_").lower() if name.startswith(f"{stack}_") else own)
+            found = next((each for each in earlier if each in present and NAME_LABEL not in present[each].labels), None)
+            if found is None and (found := next(_list_renamed(state, project, stack, key, present), None)):
+                notes.append(
+                    Note(f"volumes.{key}", f"is volume {found}, which its services have mounted there until now")
+                )
+            is_taken = own in present or own in labelled.values()
+            labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
+        keys[key] = labelled[name]
+    volumes = {key: each for key, each in project.volumes.items() if key not in keys}
+    for key, declared in named.items():
+        if keys[key] in map(str.lower, project.volumes.keys() - keys.keys()) and not _is_alias(
+            declared, keys[key], stack
+        ):
+            message = f"is volume {keys[key]}, and another volume of the file has that key: give that one another key"
+            notes.append(Note(f"volumes.{key}", message, refused=True))
+        volumes.setdefault(keys[key], replace(declared, labels={**declared.labels, NAME_LABEL: declared.name}))
+    services = {name: _rename_mounts(service, keys) for name, service in project.services.items()}
+    return replace(project, volumes=volumes, services=services), notes
+
+
+def _is_alias(declared: ComposeVolume, key: str, stack: str) -> bool:
+    """Return whether `name:` is what docker compose calls the volume with `key`."""
+    return str(declared.name).lower() == f"{stack}_{key}"
+
+
+def _list_renamed(
+    state: State, project: ComposeProject, stack: str, key: str, present: Mapping[str, Volume]
+) -> Iterator[str]:
+    """Yield the volumes without a label that the file has lost, and that apps mount in the place of `key`."""
+    declared = set(map(str.lower, project.volumes))
+    for service_name, service in project.services.items():
+        paths = {str(mount.get("target")).rstrip("/") for mount in _list_mounts(service) if mount["source"] == key}
+        app = state.apps.get(find_key(map_namespaces(state, "apps"), stack, service_name.lower()) or "")
+        for mount in () if app is None else app.spec.volumes:
+            volume = present.get(name := short(mount.name))
+            is_free = volume is not None and name not in declared and NAME_LABEL not in volume.labels
+            if is_free and present[name].labels.get(LABEL) == stack and mount.mount_path.rstrip("/") in paths:
+                yield name
+
+
+def _list_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the mounts of named volumes. What is malformed is refused later."""
+    mounts = service.get("volumes")
+    dicts = (each for each in (mounts if isinstance(mounts, list) else ()) if isinstance(each, dict))
+    return [each for each in dicts if each.get("type", "volume") == "volume" and isinstance(each.get("source"), str)]
+
+
+def _rename_mounts(service: dict[str, Any], keys: Mapping[str, str]) -> dict[str, Any]:
+    renamed = {
+        id(each): {**each, "source": keys[each["source"]]} for each in _list_mounts(service) if each["source"] in keys
+    }
+    return {**service, "volumes": [renamed.get(id(each), each) for each in service["volumes"]]} if renamed else service

@@ -1,0 +1,190 @@
+"""What an order that replaces a volume's data would lose, and the way back from it."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.auth.access import Access
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest
+from api.http.parameter import Parameter
+from api.http.responses import Message, Response
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes.stored_dumps import choose_backup, is_dump
+from api.routes.volume_data import choose_data_node, find_local, find_schedule, find_snapshot
+from consensus.commands import UndoVolume
+from consensus.encoding.timestamp import format_utc
+from consensus.model.copy_record import KeptCopy
+from consensus.model.namespace import short
+from consensus.model.quantity import duration_text, size_text
+from consensus.model.volume import Volume
+from consensus.queries.copy_records import describe_absent, find_live_copy, list_active_users, records_copies
+from consensus.queries.undo import can_undo, describe_keeping, find_undo, get_undo_s
+from runtime.volumes.backups.names import parse_name
+from runtime.volumes.gateway import KEEP_LACK
+from runtime.volumes.results import VolumeUnreachable
+
+_ORDERS = ("restore", "rollback", "reset", "undo")
+
+
+class UndoBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The data that a volume goes back to.
+
+    Attributes:
+        kept_copy: the id of the copy, as a preview has shown it; by default the data from before the last replacement.
+    """
+
+    kept_copy: str | None = None
+
+
+class ReplacementAnswer(Struct, frozen=True, kw_only=True):
+    """What an order would do to the data of a volume.
+
+    Attributes:
+        source: the name of the backup or the snapshot, or the id of the kept copy, that the order takes.
+        data_at: the time of the data in `source`.
+        loses_data: whether the volume has data, which the order replaces.
+        is_kept: whether that data is kept.
+        message: all of this in sentences.
+    """
+
+    name: str
+    namespace: str
+    source: str | None
+    data_at: str | None
+    loses_data: bool
+    is_kept: bool
+    message: str
+
+
+class _Source(Struct, frozen=True):
+    """`title` begins a sentence. `at_s` is Unix time. `lack` says why the present data cannot be kept."""
+
+    name: str
+    title: str
+    at_s: float
+    lack: str = ""
+    remark: str = ""
+
+
+async def preview_replacement(call: Call) -> Response:
+    """Say what a restore, a rollback, a reset or an undo would lose, and whether that is kept. It changes nothing."""
+    volume, order = find_local(call), call.query.text("by") or "restore"
+    if order not in _ORDERS:
+        raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_ORDERS)}, got {order[:20]!r}")
+    source, state, sentences = await _find_source(call, volume, order), call.state, []
+    copy = find_live_copy(state, volume.name, volume.node_id)
+    has_data = volume.node_id is not None and (copy is None or copy.status == "present")
+    lack = "" if source is None else source.lack
+    if not records_copies(state):
+        lack = "not all nodes are upgraded yet"
+    elif can_undo(state) and not get_undo_s(state):
+        lack = "the setting volumes.undo_s is 0"
+    if source is not None:
+        age = duration_text(max(1.0, call.now_s - source.at_s))
+        sentences.append(f"{source.title} is from {format_utc(source.at_s)[:16].replace('T', ' ')} UTC, {age} ago.")
+    if absent := describe_absent(state, volume):
+        sentences.append(absent)
+    elif has_data and order != "reset":
+        lost = "all of its files" if source is None else "all that was written since"
+        kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_keeping(state, volume)}"
+        sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its present data {kept}."]
+        sentences += [source.remark] if source is not None and source.remark else []
+    answer = ReplacementAnswer(
+        name=short(volume.name),
+        namespace=volume.namespace,
+        source=None if source is None else source.name,
+        data_at=None if source is None else format_utc(source.at_s),
+        loses_data=bool(absent) or (has_data and order != "reset"),
+        is_kept=not lack,
+        message=" ".join(sentences),
+    )
+    return Response(answer)
+
+
+async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None:
+    """Return the data that the volume would get; None if it is a file, or none. Raises ApiError, VolumeError."""
+    if order == "undo":
+        copy, apps = _require_undo(call, volume, None), _list_apps(call, volume)
+        size = "" if copy.size is None else f" ({size_text(copy.size.size_bytes)})"
+        title = f"The data from before {copy.undo and copy.undo.cause}{size}"
+        return _Source(copy.id, title, copy.kept_at_s, remark=apps and f"The undo restarts {apps}.")
+    if order == "rollback":
+        snapshot = find_snapshot(call, volume, call.query.text("snapshot") or "")
+        return _Source(short(snapshot.name), f"Snapshot {short(snapshot.name)}", snapshot.created_at_s)
+    if order == "reset" or (schedule := call.query.text("schedule")) is None:
+        return None
+    spec, node_id = find_schedule(call, schedule).spec, choose_data_node(call, volume, call.query.text("node"))
+    backup = call.query.text("backup") or await choose_backup(call, spec, node_id)
+    if (name := parse_name(backup)) is None:
+        raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
+    if not is_dump(spec, backup):
+        return _Source(backup, "The backup", name.began_s)
+    lack = ""
+    if node_id == volume.node_id and (copy_now := find_live_copy(call.state, volume.name, node_id)):
+        try:
+            lack = await call.deps.nodes.call(node_id, KEEP_LACK, volume.name) if copy_now.status == "present" else ""
+        except VolumeUnreachable as error:
+            lack = str(error) if can_undo(call.state) else "not all nodes are upgraded yet"
+    return _Source(backup, "The dump", name.began_s, lack, "What apps write during the restore is lost for good.")
+
+
+def _require_undo(call: Call, volume: Volume, copy_id: str | None) -> KeptCopy:
+    copy = find_undo(call.state, volume) if copy_id is None else call.state.kept_copies.get(copy_id)
+    if copy is not None and copy.volume == volume.name:
+        return copy
+    if copy_id is not None:
+        raise InvalidRequest(f"kept_copy: expected a kept copy of volume {short(volume.name)!r}, got {copy_id[:40]!r}")
+    raise Conflict(
+        f"volume {volume.name!r} has nothing to undo: no restore, rollback or deploy has replaced its data in"
+        f" the last {duration_text(get_undo_s(call.state))}"
+    )
+
+
+def _list_apps(call: Call, volume: Volume) -> str:
+    return ", ".join(sorted({short(task.app) for task in list_active_users(call.state, volume.name) if not task.run}))
+
+
+async def undo_volume(call: Call) -> Response:
+    """Give a volume the data back that the last restore, rollback, reset or deploy of a folder has replaced.
+
+    Its apps restart with that data. The present data is kept in turn, so a second undo returns to it.
+    """
+    volume = find_local(call)
+    body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
+    copy, apps = _require_undo(call, volume, body.kept_copy), _list_apps(call, volume)
+    await call.propose(UndoVolume(volume.name, copy.id))
+    message = f"Volume has its data from before {copy.undo and copy.undo.cause}{apps and f', and {apps} restarts'}"
+    return Response(Message(name=short(volume.name), message=f"{message}. A second undo takes this one back"))
+
+
+_VOLUME = Subject("volumes", "volume_name")
+ROUTES = (
+    Route(
+        method="GET",
+        path="/volumes/{volume_name}/replacement",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=preview_replacement,
+        owner=_VOLUME,
+        parameters=(
+            Parameter("by", description="the order: restore (default), rollback, reset or undo"),
+            Parameter("schedule", description="for a restore, the backup schedule; none for a file"),
+            Parameter("backup", description="the name of the schedule's backup, by default the newest"),
+            Parameter("node", description="as for the restore"),
+            Parameter("snapshot", description="for a rollback"),
+        ),
+        answer=ReplacementAnswer,
+    ),
+    Route(
+        method="POST",
+        path="/volumes/{volume_name}/undo",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=undo_volume,
+        body=UndoBody,
+        answer=Message,
+        subject=_VOLUME,
+    ),
+)

@@ -1,0 +1,120 @@
+"""Each number of a request has a rule that warns of a harmful value, or is listed here as harmless."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+import msgspec
+import pytest
+
+from api.admission.numbers import RULES, SETTINGS, _judge, judge_body
+from api.catalog import all_routes
+from consensus.log.features import LEVEL
+from consensus.log.struct_fields import find_structs, walk_structs
+from consensus.model.setting import kinds
+from tests.api.conftest import World
+
+HARMLESS = {
+    "names something": """container_port host_port service_port target_port terminal_port port port_min port_max status
+        uid gid fs_group group_add version pinned revision to value""",
+    "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit
+        Defaults.cpu_limit memswap_limit oom_score_adj ulimits soft hard weight weights percentage steps completions
+        parallelism disk_size_gb monthly_cost_limit hourly_price sample_rate uses limit cpu_target tolerance""",
+    "only paces or ends work that can be repeated": """interval timeout timeout_seconds retries start_period
+        healthy_threshold unhealthy_threshold max_attempts window backoff max_backoff backoff_limit retry_delay
+        starting_deadline poll_interval session_timeout up_window down_window reschedule_after drain_timeout""",
+    "sets the pace of an update, whose plan shows it": """min_available min_healthy progress_deadline max_failure_ratio
+        max_unavailable max_surge batch_delay monitor verification_timeout keep_old duration""",
+    "has Docker's meaning, which compose files rely on": "stop_grace_period max_files",
+    "gets the warnings of the volume's copies": "copies",
+}
+HARMLESS_SETTINGS = ("scheduler.", "metrics.port", "tracing.sample_rate", "domains.http", "volumes.copies")
+
+
+def has_number(annotation):
+    is_struct = isinstance(annotation, type) and issubclass(annotation, msgspec.Struct)
+    return not is_struct and (annotation in (int, float) or any(map(has_number, get_args(annotation))))
+
+
+def list_numbers():
+    bodies = {kind for route in all_routes() if route.body is not None for kind in find_structs(route.body)}
+    fields = ((kind, field) for kind in walk_structs(bodies) for field in msgspec.structs.fields(kind))
+    return {(kind.__name__, field.name) for kind, field in fields if has_number(field.type)}
+
+
+def test_every_number_has_a_rule_or_is_harmless():
+    harmless, numbers = {word for words in HARMLESS.values() for word in words.split()}, list_numbers()
+    unjudged = {(kind, name) for kind, name in numbers - RULES.keys() if harmless.isdisjoint((name, f"{kind}.{name}"))}
+    assert sorted(unjudged) == [], "give them a rule in api/admission/numbers.py, or list them in HARMLESS"
+    assert sorted(RULES.keys() - numbers) == []
+    assert sorted(harmless - {word for kind, name in numbers for word in (name, f"{kind}.{name}")}) == []
+    settings = {key for key, kind in kinds().items() if type(kind.default) in (int, float)}
+    assert {key for key in settings if not key.startswith(HARMLESS_SETTINGS)} == SETTINGS.keys()
+
+
+@pytest.mark.parametrize(
+    "rule", list(dict.fromkeys([*RULES.values(), *SETTINGS.values()])), ids=lambda rule: rule.effect[:30]
+)
+def test_a_rule_warns_beyond_its_limits_only(rule):
+    harmful = rule.most * 1.1 if not rule.least else rule.least / 2
+    assert [rule.effect in text for text in _judge("field", harmful, rule)] == [True]
+    assert not list(_judge("field", rule.least, rule))
+
+
+def test_no_default_gets_a_warning():
+    bodies = {kind for route in all_routes() if route.body is not None for kind in find_structs(route.body)}
+    for kind in walk_structs(bodies):
+        for field in msgspec.structs.fields(kind):
+            if rule := RULES.get((kind.__name__, field.name)):
+                assert not list(_judge(field.name, field.default, rule))
+    assert not [text for key, rule in SETTINGS.items() for text in _judge(key, kinds()[key].default, rule)]
+    assert judge_body(None) == []
+
+
+@pytest.fixture
+async def world():
+    made = World()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+def schedule(**more):
+    return {"name": "s", "volume": "v", "schedule": "0 3 * * *", "target": {"type": "directory", "path": "/b"}, **more}
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body", "words"),
+    [
+        ("POST", "/backup-schedules", schedule(keep={"age": "30"}), ["keep.age: 30 means 30 seconds", "for days 30d"]),
+        ("POST", "/backup-schedules", schedule(keep={"age": "1m"}), ["60 seconds", "for months write 30d"]),
+        ("POST", "/backup-schedules", schedule(keep={"age": "12h"}), ["less than the 24 hours between two backups"]),
+        ("POST", "/backup-schedules", schedule(schedule=f"*/{'9' * 150} * * * *"), ["schedule: a step", "60 values"]),
+        ("POST", "/volumes/create", {"name": "w", "size": 512}, ["size: 512 means 512 bytes", "write 512M"]),
+        ("POST", "/volumes/create", {"name": "w", "copies": 2, "pooled": False}, ["pooled: false has no effect"]),
+        ("PUT", "/config/volumes.undo_s", {"value": 7}, ["7 seconds", "for 7 days write 604800"]),
+        ("POST", "/auth/api-keys", {"name": "ci", "expires_in": 90}, ["expires_in: 90 means 90 seconds"]),
+        ("POST", "/tenants", {"name": "t", "resource_quotas": {"max_containers": 0}}, ["null lifts a quota"]),
+        (
+            "PUT",
+            "/stacks/shop",
+            {
+                "compose": {
+                    "services": {"a": {"image": "a", "volumes": [{"type": "volume", "source": "d", "target": "/d"}]}},
+                    "volumes": {"d": {"x-hivemind": {"max_loss": "1s"}}},
+                }
+            },
+            ["max_loss: 1"],
+        ),
+    ],
+)
+async def test_the_request_is_carried_out_with_a_warning(admin, method, path, body, words):
+    await admin.send("POST", "/volumes/create", {"name": "v"})
+    status, answer = await admin.send(method, path, body)
+    assert status < 300, answer
+    assert any(all(word in text for word in words) for text in answer["warnings"]), answer
+
+
+async def test_sensible_numbers_get_none(admin):
+    await admin.send("POST", "/volumes/create", {"name": "v"})
+    body = schedule(keep={"age": "30d", "count": 7}, verify_schedule="*/15 */24 * * *")
+    assert "warnings" not in (await admin.send("POST", "/backup-schedules", body))[1]

@@ -1,0 +1,129 @@
+"""The second deploy of a compose project does what it does under docker compose, or says how it differs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from api.deps import ImageUnresolved
+from api.formats.apply.changes import find_coming_spec
+from consensus.log.features import LEVEL
+from tests.api.test_routes_stacks import of, put
+
+OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
+CIPHERTEXT = "ENC[AES256_GCM,data:Tr7o=,iv:1=,tag:No=,type:str]"
+
+
+@pytest.fixture
+async def world(make_world: Any) -> Any:
+    made = make_world()
+    await made.found(feature_level=LEVEL)
+    return made
+
+
+async def deploy_text(admin: Any, text: str, *, profiles: str = "", **options: Any) -> Any:
+    body = {"file": text, "environment": {"COMPOSE_PROFILES": profiles}}
+    status, read = await admin.send("POST", "/stacks/shop/compose", body)
+    assert status == 200, read
+    status, answer = await put(admin, read["compose"], **options)
+    assert status == 200, answer
+    return answer
+
+
+@pytest.mark.parametrize(
+    ("policy", "options", "change"),
+    [
+        ("missing", {}, "none"),
+        ("always", {}, "update"),
+        ("missing", {"pull": True}, "update"),
+        ("never", {"pull": True}, "none"),
+    ],
+)
+async def test_a_tag_is_followed_if_the_user_says_so(
+    admin: Any, world: Any, policy: str, options: Any, change: str
+) -> None:
+    text = f"services: {{web: {{image: web, pull_policy: {policy}}}}}"
+    world.registry.images["web"] = OLD
+    await deploy_text(admin, text)
+    assert of(await deploy_text(admin, text, **options)) == {"app web": "none"}
+    world.registry.images["web"] = ImageUnresolved("the registry is down")
+    answer = await deploy_text(admin, text, **options)
+    assert (of(answer), "the registry is down" in str(answer["warnings"])) == ({"app web": "none"}, change == "update")
+    world.registry.images["web"] = NEW
+    assert of(await deploy_text(admin, text, **options)) == {"app web": change}
+
+
+async def test_the_services_of_other_profiles_stay(admin: Any, world: Any) -> None:
+    text = "services: {web: {image: a}, backup: {image: a, profiles: [ops]}}"
+    await deploy_text(admin, text, profiles="ops")
+    assert of(await deploy_text(admin, text, prune=True)) == {"app web": "none"}
+    assert of(await deploy_text(admin, "services: {web: {image: a}}")) == {"app web": "none", "app backup": "delete"}
+
+
+async def test_another_project_of_the_same_name_deletes_nothing_unasked(admin: Any, world: Any) -> None:
+    await deploy_text(admin, "services: {web: {image: a, ports: ['81:80']}}")
+    status, error = await put(
+        admin, {"services": {"wiki": {"image": "a", "ports": [{"target": 1, "published": "81"}]}}}
+    )
+    assert (status, "--prune" in error["message"]) == (409, True)
+    answer = await deploy_text(admin, "services: {wiki: {image: a}}")
+    assert (of(answer), "may be another project's" in str(answer["warnings"])) == ({"app wiki": "create"}, True)
+    again = await deploy_text(admin, "services: {wiki: {image: a}}")
+    assert of(again) == {"app wiki": "none"}, "the second deploy must not delete what the first one has spared"
+    assert of(await deploy_text(admin, "services: {web: {image: a, ports: ['81:80']}}")) == {"app web": "none"}
+    assert of(await deploy_text(admin, "services: {wiki: {image: a}}", prune=True))["app web"] == "delete"
+
+
+def with_volume(key: str, name: str | None) -> str:
+    declared = "{}" if name is None else f"{{name: {name}}}"
+    return f"services: {{db: {{image: a, volumes: ['{key}:/v']}}}}\nvolumes: {{{key}: {declared}}}"
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        [("old", "rows", 0), ("new", "rows", 0), ("newer", "rows", 0), ("old", "rows", 0)],
+        [("data", "blue", 0), ("data", "green", 1), ("data", "blue", 0), ("other", "green", 1)],
+        [("data", None, 0), ("rows", "shop_data", 0)],
+        # As a released version has stored a volume with `name: rows`.
+        [("old", None, 0), ("old", "rows", 0), ("new", "rows", 0), ("newer", "rows", 0)],
+    ],
+)
+async def test_a_name_says_which_volume_it_is(admin: Any, world: Any, history: Any) -> None:
+    """Each step has the key, the name, and the number of the volume that the service must get."""
+    seen: list[str] = []
+    for key, name, number in history:
+        if name in ("blue", "green"):
+            # Nothing ends rollouts here. This also shows that the label suffices.
+            await admin.send("DELETE", "/stacks/shop")
+        await deploy_text(admin, with_volume(key, name))
+        state = world.fsm.state
+        (mount,) = find_coming_spec(state, state.apps["shop/db"]).volumes
+        seen += {mount.name.removeprefix("shop/")} - set(seen)
+        assert seen.index(mount.name.removeprefix("shop/")) == number
+        assert len(state.volumes) == len(seen)
+
+
+async def test_two_keys_with_one_name_are_one_volume(admin: Any, world: Any) -> None:
+    text = "services: {db: {image: a, volumes: ['one:/a', 'two:/b']}}\nvolumes: {one: {name: rows}, two: {name: rows}}"
+    assert of(await deploy_text(admin, text)) == {"volume one": "create", "app db": "create"}
+
+
+@pytest.mark.parametrize(
+    ("project", "words"),
+    [
+        (
+            {"services": {"a": {"image": "a", "environment": {"PASSWORD": CIPHERTEXT}}}},
+            "variable PASSWORD: is encrypted",
+        ),
+        ({"services": {"a": {"image": "a"}}, "secrets": {"key": {"content": CIPHERTEXT}}}, "secret key: is encrypted"),
+        (
+            {"services": {"a": {"image": "a"}}, "x-hivemind": {"image_updates": "NOTIFY"}},
+            "expected one of auto, notify",
+        ),
+    ],
+)
+async def test_a_refusal_names_the_way_out(admin: Any, project: Any, words: str) -> None:
+    status, error = await put(admin, project)
+    assert (status, words in error["message"]) == (400, True), error
