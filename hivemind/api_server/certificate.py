@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
-from consensus import durable
+from consensus import clock, durable
 from hivemind.certificates.cluster_signed import LIFETIME, signed
 from hivemind.client.pinning import API_NAME
 from hivemind.peer.ca import CLOCK_SKEW_S, ClusterCA
@@ -93,4 +93,4 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
 
 
 def utc_now() -> datetime:
-    return datetime.now(UTC)
+    return datetime.fromtimestamp(clock.now_s(), UTC)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from functools import partial
 
 import trio
 
 from api.deps import DeployPlan, PlannedReplica, ScoreParts
+from consensus import clock
 from consensus.model.app_spec import AppSpec
 from consensus.outcomes import Refusal
 from consensus.replica.state_machine import StateMachine
@@ -26,7 +26,7 @@ class Planner:
 
     async def __call__(self, spec: AppSpec, reach: frozenset[str] | None, updates: bool) -> DeployPlan | Refusal:
         state, node_metrics = self._fsm.state, node_metrics_of(self._membership)
-        run = partial(dry_run, state, spec, node_metrics, time.time(), reach=reach, updates=updates)
+        run = partial(dry_run, state, spec, node_metrics, clock.now_s(), reach=reach, updates=updates)
         plan = await trio.to_thread.run_sync(run, abandon_on_cancel=True)
         if isinstance(plan, Refusal):
             return plan

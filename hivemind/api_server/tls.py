@@ -25,7 +25,8 @@ log = structlog.get_logger()
 
 LOOK_S = 2.0
 """How often the files are checked for changes; a check is a few calls of stat(2)."""
-OWN_LOOK_S = 3600.0
+OWN_LOOK_S = 30.0
+"""How often the node's own certificate is checked. A clock that was set right makes it invalid at any time."""
 
 
 class TlsFiles:

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from msgspec import Struct
 
 from hivemind.certificates.public_names import is_address
-from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
+from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 _ERROR = "urn:ietf:params:acme:error:"
 _NONCE_ATTEMPTS = 20
@@ -354,7 +354,7 @@ class AcmeClient:
                 answer = await self._http.request(method, url, **options)
                 reason = _reason(answer)
             except REQUEST_ERRORS as error:
-                answer, reason = None, str(error) or type(error).__name__
+                answer, reason = None, describe_error(error)
             if answer is not None and answer.status_code < 500:
                 return answer
             asked_s = 0.0 if answer is None else parse_retry_after_s(answer)

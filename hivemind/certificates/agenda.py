@@ -27,6 +27,8 @@ _SECTION = "domains."
 _ADDRESS_PROFILE = "shortlived"
 """The only profile in which Let's Encrypt signs addresses."""
 _NEVER = float("inf")
+_AHEAD_S = 60.0
+"""A time that is further in the future is from a clock that was wrong."""
 
 
 _Command = RequestCertificate | DeleteCertificate | RaiseAlert | ResolveAlert
@@ -73,7 +75,7 @@ def _plan(state: State, now_s: float) -> Agenda:
         if key is None:
             commands.append(RequestCertificate(domain, namespace, source_of(domain, settings)))
         else:
-            times[key] = _due_s(state, state.certificates[key], settings, changed_s)
+            times[key] = _due_s(state, state.certificates[key], settings, changed_s, now_s)
     for key, row in sorted(state.certificates.items()):
         if row.source != "uploaded" and key not in times:
             # It is kept while it is valid, because apps may return, and CAs limit the number of new ones.
@@ -95,19 +97,22 @@ def source_of(domain: str, settings: DomainSettings) -> Source:
     return "acme" if settings.acme_directory or is_public(domain) else "cluster"
 
 
-def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: float) -> float:
+def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: float, now_s: float) -> float:
     failure = row.failure
-    if failure is not None and failure.at_s >= changed_s:
+    if failure is not None and changed_s <= failure.at_s <= now_s + _AHEAD_S:
         return failure.retry_at_s
     if row.issued is None or row.order is not None or row.renewal_asked:
         return 0.0
     if source_of(short(row.name), settings) == "cluster":
-        return row.issued.renewal_s
+        # If another CA's certificate begins later, it is rather this clock that is wrong.
+        return 0.0 if row.source == "cluster" and row.issued.is_early(now_s) else row.issued.renewal_s
     if row.source == "cluster":
         return 0.0
     # A trial with a staging server must not take trusted certificates away.
     if is_from_another_server(state, row, settings.directory) and not is_staging(settings.directory):
         return 0.0
+    if row.updated_at_s > now_s + _AHEAD_S:
+        return row.issued.renewal_s  # It was stamped by a clock that was ahead.
     return max(row.issued.renewal_s, compute_earliest_renewal_s(row))
 
 

@@ -20,7 +20,7 @@ from hivemind.certificates.acme import AcmeAway
 from hivemind.certificates.dns_lookups import DnsLookups, name_record
 from hivemind.exports.delivery import TargetAway
 from hivemind.exports.http_target import authorization
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 log = structlog.get_logger()
 
@@ -78,7 +78,7 @@ class DnsHook:
             async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=context) as client:
                 answer = await client.post(url, json=body, headers=headers)
         except (*REQUEST_ERRORS, TargetAway) as error:
-            raise AcmeAway(f"the DNS hook {url}: {str(error) or type(error).__name__}") from error
+            raise AcmeAway(f"the DNS hook {url}: {describe_error(error)}") from error
         if answer.is_error:
             text = (answer.text.strip().splitlines() or [""])[0][:200]
             raise AcmeAway(f"the DNS hook {url} answers {answer.status_code}: {text}")

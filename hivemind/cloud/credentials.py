@@ -18,7 +18,7 @@ from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.encoding.timestamp import parse_deadline
 from hivemind.cloud.aws import AwsKey
 from hivemind.cloud.requests import Authorise, json_of
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
 _EARLY_S = 300.0
@@ -105,7 +105,7 @@ async def _token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) 
     try:
         answer = await client.post(url, data=dict(form))
     except REQUEST_ERRORS as error:
-        raise CloudAway(f"{url}: {str(error) or type(error).__name__}", refused=True) from error
+        raise CloudAway(f"{url}: {describe_error(error)}", refused=True) from error
     content = json_of(answer)
     if answer.is_success and "access_token" in content:
         return str(content["access_token"]), float(content.get("expires_in", 3600))

@@ -12,7 +12,7 @@ import trio
 
 from api.interfaces.cloud_instance import CloudAway, CloudError, CloudMissing, CloudRefusal
 from runtime.backoff import Backoff
-from runtime.request_errors import REQUEST_ERRORS, parse_retry_after_s
+from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 TIMEOUT_S = 30.0
 PATIENCE_S = 20.0
@@ -134,9 +134,9 @@ class Api:
         try:
             answer = await self._client.send(request)
         except httpx2.ConnectError as error:
-            raise CloudAway(f"{self._name}: {_reason(error)}", refused=True) from error
+            raise CloudAway(f"{self._name}: {describe_error(error)}", refused=True) from error
         except REQUEST_ERRORS as error:
-            raise CloudAway(f"{self._name}: {_reason(error)}") from error
+            raise CloudAway(f"{self._name}: {describe_error(error)}") from error
         if answer.is_success:
             return answer
         raise self._error(answer)
@@ -155,10 +155,6 @@ class Api:
         if (answer.status_code >= 500 or answer.status_code == 408) and not fault.refused:
             return CloudAway(words, retry_after_s=pause_s)
         return CloudRefusal(words)
-
-
-def _reason(error: Exception) -> str:
-    return str(error) or type(error).__name__
 
 
 def json_of(answer: httpx2.Response) -> dict[str, Any]:

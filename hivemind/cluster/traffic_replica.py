@@ -2,7 +2,7 @@
 
 A node that starts containers without a leader cannot report them. Its replica still has their addresses from before,
 which other containers may have now, and it counts the replicas on machines that are switched off as running.
-Later, only the nodes of `silent_nodes` make the two differ.
+Later, only the nodes of `silent_nodes` and `lost_machines` make the two differ.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.commands import TaskReport
 from consensus.log.entry import CommandId
+from consensus.model.node import NodeStatus
 from consensus.model.task import Health
 from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
@@ -45,6 +46,14 @@ def with_observations(state: State, node_id: str, reports: Mapping[str, TaskRepo
     return draft.state
 
 
+def with_last_resorts(state: State, serving: Set[str]) -> State:
+    """Return `state` in which the lost nodes `serving` only lack their daemon, so that their replicas get traffic."""
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
+    for node_id in serving:
+        draft.put_node(replace(state.nodes[node_id], status=NodeStatus.RESTARTING))
+    return draft.state
+
+
 class TrafficReplica(StateMachine):
     """Mirrors `replica` for the parts that direct traffic. It applies no entries of its own.
 
@@ -54,6 +63,7 @@ class TrafficReplica(StateMachine):
         unreported: returns the reports about this node's tasks that the cluster has not accepted yet, by task id.
         heard: returns the ids of the nodes that gossip holds alive.
         silent: the nodes whose replicas are left out after this node has found its first leader.
+        find_serving: returns the lost nodes whose replicas may still serve. They get traffic if no others do.
         caught_up: returns once `replica` has caught up with a leader.
         alone_after_s: how long after its start a node without a leader begins to start containers.
     """
@@ -66,6 +76,7 @@ class TrafficReplica(StateMachine):
         unreported: Callable[[], Mapping[str, TaskReport]],
         heard: Callable[[], Set[str]],
         silent: SilentNodes,
+        find_serving: Callable[[State], frozenset[str]] = lambda _: frozenset(),
         caught_up: Callable[[], Awaitable[None]],
         alone_after_s: float,
     ) -> None:
@@ -75,6 +86,10 @@ class TrafficReplica(StateMachine):
         self._unreported = unreported
         self._heard = heard
         self._silent = silent
+        self._find_serving = find_serving
+        self._doubts = trio.Event()
+        """Is set when the mirror has stopped, because a node was lost."""
+        self._has_started = False
         self._caught_up = caught_up
         self._alone_after_s = alone_after_s
         self._is_observing = False
@@ -85,28 +100,52 @@ class TrafficReplica(StateMachine):
         replica.on_answer(lambda *_: self._mirror())
         self._mirror()
 
+    def _is_mirroring(self) -> bool:
+        """The loss of a node stops the mirror at once: else its replicas would be left out for a moment."""
+        if self._has_started and not self._is_observing and self._find_serving(self._replica.state):
+            self._is_observing = True
+            self._doubts.set()
+        return not self._is_observing
+
     def _mirror(self) -> None:
-        if not self._is_observing:
+        if self._is_mirroring():
             self.state, self.index = self._replica.state, self._replica.index
             self.watch.advance(self.index + self._corrections)
 
     def _follow_apps(self, apps: Set[str]) -> None:
-        if not self._is_observing:
+        if self._is_mirroring():
             self._mirror()
             self._touch(apps)
 
     def _follow_rows(self, rows: Written | None) -> None:
-        if not self._is_observing:
+        if self._is_mirroring():
             self._mirror()
             self._notify_written(rows)
 
     async def run(self) -> None:
         """Run until cancelled."""
         await self._observe_start()
-        while True:
-            await self._silent.wait_any()
-            with self._observing():
-                await self._avoid_silent()
+        self._has_started = True
+        try:
+            while True:
+                await self._wait_for_doubts()
+                with self._observing():
+                    await self._weigh_doubts()
+        finally:
+            self._has_started = self._is_observing = False
+
+    async def _wait_for_doubts(self) -> None:
+        self._doubts = trio.Event()
+        if self._is_mirroring():
+            async with trio.open_nursery() as nursery:
+
+                async def wait_for_silence() -> None:
+                    await self._silent.wait_any()
+                    self._doubts.set()
+
+                nursery.start_soon(wait_for_silence)
+                await self._doubts.wait()
+                nursery.cancel_scope.cancel()
 
     async def _observe_start(self) -> None:
         """Add this node's observations from `alone_after_s` on, until a leader has accepted its reports."""
@@ -144,13 +183,16 @@ class TrafficReplica(StateMachine):
                 self._publish(with_observations(state, self._node_id, reports, heard))
             await trio.sleep(LOOK_S)
 
-    async def _avoid_silent(self) -> None:
+    async def _weigh_doubts(self) -> None:
         seen = None
-        while silent := self._silent.find():
+        while True:
             state = self._replica.state
-            if (now := (self._replica.index, silent)) != seen:
-                seen = now
-                self._publish(with_observations(state, self._node_id, {}, set(state.nodes) - silent))
+            silent, serving = self._silent.find(), self._find_serving(state)
+            if not (silent or serving):
+                return
+            if (now := (self._replica.index, silent, serving)) != seen:
+                seen, heard = now, set(state.nodes) - silent - serving
+                self._publish(with_observations(with_last_resorts(state, serving), self._node_id, {}, heard))
             await trio.sleep(LOOK_S)
 
     def _publish(self, state: State) -> None:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 
 import trio
 
 from api.deps import MemberView
+from consensus import clock
 from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
@@ -40,7 +40,7 @@ class _MemberViews(Mapping[str, MemberView]):
         self._members = {**membership.members}
         self._vitals = {**membership.vitals}
         self._find_rtt_s = membership.rtt_s
-        self._now_s, self._wall_s = trio.current_time(), time.time()
+        self._now_s, self._wall_s = trio.current_time(), clock.now_s()
 
     def __getitem__(self, name: str) -> MemberView:
         member, packed = self._members[name], self._vitals.get(name)

@@ -1,26 +1,36 @@
-"""Renews this node's certificate after two thirds of its lifetime.
+"""Renews this node's certificate after two thirds of its lifetime, or if a clock that was ahead has signed it.
 
 Every member can open the CA's key, so each signs its own certificate.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 
 import structlog
 import trio
 
+from consensus import clock
 from consensus.model.cluster import Cluster
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.identity_keeper import IdentityKeeper
-from hivemind.peer.ca import ClusterCA, make_csr
+from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
+from hivemind.peer.identity import Identity
 from runtime.peers.errors import CertificateInvalid
 
 log = structlog.get_logger()
 
-CHECK_S = 3600.0
+CHECK_S = 10.0
+RETRY_S = 3600.0
+
+
+def sign_again(identity: Identity, cluster: Cluster, now_s: float) -> str:
+    """Return a new certificate for the node, in PEM. Raises CertificateInvalid."""
+    ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
+    # If it is the clock that is behind, the new certificate must still be valid when the clock is right again.
+    lifetime_s = max(CERTIFICATE_LIFETIME_S, identity.certificate.not_valid_after_utc.timestamp() - now_s)
+    return ca.sign(make_csr(identity.key_pem, identity.node_id), identity.node_id, now_s=now_s, lifetime_s=lifetime_s)
 
 
 class Renewal:
@@ -28,6 +38,7 @@ class Renewal:
 
     Args:
         now_s: Unix time.
+        is_reliable: whether that time is safe to sign by. A certificate that begins too late locks this node out.
     """
 
     def __init__(
@@ -36,27 +47,29 @@ class Renewal:
         fsm: StateMachine,
         channel: PeerChannel,
         *,
-        now_s: Callable[[], float] = time.time,
+        now_s: Callable[[], float] = clock.now_s,
+        is_reliable: Callable[[], bool] = lambda: clock.CLOCK.is_reliable,
     ) -> None:
+        self._is_reliable = is_reliable
         self._keeper = keeper
         self._fsm = fsm
         self._channel = channel
         self._now_s = now_s
 
     async def run(self) -> None:
-        """Until cancelled. A failed renewal is tried again at the next check, and a third of the lifetime is left."""
+        """Until cancelled. A failed renewal is tried again later, and a third of the lifetime is left."""
         while True:
-            cluster = self._fsm.state.cluster
-            if cluster is not None and self._keeper.identity.renew_due(self._now_s()):
+            cluster, identity, now_s = self._fsm.state.cluster, self._keeper.identity, self._now_s()
+            is_due = identity.is_early(now_s) or (identity.renew_due(now_s) and self._is_reliable())
+            if cluster is not None and is_due:
                 try:
                     await self.renew(cluster)
                 except (CertificateInvalid, OSError) as error:
                     log.error("certificate_not_renewed", reason=str(error))
+                    await trio.sleep(RETRY_S)
             await trio.sleep(CHECK_S)
 
     async def renew(self, cluster: Cluster) -> None:
         """Signs, stores and uses a new certificate. Raises CertificateInvalid, OSError."""
-        old = self._keeper.identity
-        ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *old.member_keys)
-        certificate_pem = ca.sign(make_csr(old.key_pem, old.node_id), old.node_id, now_s=self._now_s())
+        certificate_pem = sign_again(self._keeper.identity, cluster, self._now_s())
         self._channel.use(await self._keeper.change(certificate_pem=certificate_pem))

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-import time
 from collections.abc import Callable
 
 import structlog
@@ -15,6 +14,7 @@ import trio
 from nacl.exceptions import CryptoError
 
 from api.deps import TOKEN_LIFETIME_S
+from consensus import clock
 from consensus.commands import RotateTokenKey
 from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
@@ -43,7 +43,7 @@ class TokenKeys:
         """The key before the current one, while tokens that it has signed may be valid."""
         cluster = self._cluster()
         sealed = cluster.previous_token_key_sealed
-        if sealed is None or cluster.previous_token_key_until_s <= time.time():
+        if sealed is None or cluster.previous_token_key_until_s <= clock.now_s():
             return None
         return self._unseal(sealed)
 
@@ -79,7 +79,7 @@ class TokenKeyRotation:
         leads: Callable[[], bool],
         member_keys: MemberKeys,
         lifetime_s: float,
-        now_s: Callable[[], float] = time.time,
+        now_s: Callable[[], float] = clock.now_s,
     ) -> None:
         self._fsm = fsm
         self._proposer = proposer

@@ -28,7 +28,10 @@ if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Folder, Project
     from hivemind.client import Client
 
+ALL_NODES = "*"
+"""Stands for the node of a volume of type `folder`."""
 _CLEANUP_S = 30.0
+_EXTENSION = "x-hivemind"
 _NAMED_FILES = 10
 
 
@@ -87,7 +90,11 @@ async def compare_folders(
     for name, folder in project.folders.items():
         if name not in mounted:
             continue
-        if name not in homes and not folder.read_only and not _has_files(folder):
+        if folder.read_only and not folder.path.exists():
+            warn(
+                f"{_show(folder.path)} does not exist, so the services that mount it get a directory without its files"
+            )
+        elif name not in homes and not folder.read_only and not _has_files(folder):
             warn(f"{_show(folder.path)} has no files, so its volume {name} begins with those that the image has there")
         if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
             continue
@@ -102,7 +109,8 @@ async def compare_folders(
             warn(warning)
     for name, mount in _list_mounts(project):
         is_global = (project.document["services"][name].get("deploy") or {}).get("mode") == "global"
-        if is_global and _has_files(folder := project.folders[mount["source"]]):
+        folder = project.folders[mount["source"]]
+        if is_global and not folder.on_all_nodes and _has_files(folder):
             warn(f"services.{name}: {_show(folder.path)} is a volume, whose files only one of the nodes gets")
     return found
 
@@ -192,6 +200,8 @@ async def copy_edits(client: Client, edits: Mapping[str, Edits]) -> None:
             raise click.ClickException(f"{each.folder.path}: {error}") from error
         if report.conflicts:
             raise click.ClickException(next(_describe_differences(name, replace(each, report=report))))
+        if report.kept:
+            print_remark(f"volume {name}: {report.kept}")
 
 
 async def fill_volumes(client: Client, project: Project, present: Mapping[str, str | None]) -> set[str]:
@@ -205,19 +215,19 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
         click.ClickException: a file cannot be read.
     """
     homes, filled = dict(present), set()
+    mounted = {mount["source"] for _, mount in _list_mounts(project)}
     for name, folder in project.folders.items():
-        if homes.get(name) or not _has_files(folder):
+        if name not in mounted or homes.get(name) or not _has_files(folder):
             continue
-        services = ", ".join(dict.fromkeys(each for each, mount in _list_mounts(project) if mount["source"] == name))
-        print_remark(
-            f"copying {', '.join(map(_show, _list_tops(folder)))} to volume {name}; all replicas of {services} will run"
-            " on the volume's node, and wait while that node is down"
-        )
-        if name not in present:
-            labels = {LABEL: project.name, FOLDER_LABEL: "true"}
-            await client.post("/volumes/create", {"name": name, "namespace": project.name, "labels": labels})
+        if name not in present and await _create_volume(client, project, name, folder):
+            homes[name] = ALL_NODES
+        print_remark(_describe_copying(project, name, on_all_nodes=homes.get(name) == ALL_NODES))
         try:
-            homes[name] = await _fill(client, name, folder, node=_find_sibling_node(project, name, homes))
+            if homes.get(name) == ALL_NODES:
+                index = await trio.to_thread.run_sync(index_folder, folder)
+                await send_edits(client, name, folder, index, index.entries)
+            else:
+                homes[name] = await _fill(client, name, folder, node=_find_sibling_node(project, name, homes))
         except BaseException as error:
             if name not in present:
                 # Runs of pipelines may delete no volume. One without data is filled by the next deploy, too.
@@ -228,6 +238,52 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
             raise
         filled.add(name)
     return filled
+
+
+async def _create_volume(client: Client, project: Project, name: str, folder: Folder) -> bool:
+    """Create the volume of a folder, and return whether it is on all nodes. Raises ClientError."""
+    stack = project.name
+    body = {"name": name, "namespace": stack, "labels": {LABEL: stack, FOLDER_LABEL: "true"}}
+    if folder.on_all_nodes:
+        try:
+            await client.post("/volumes/create", {**body, "type": "folder"})
+        except ApiError as error:
+            # Nodes below feature level 5 refuse the type.
+            if error.status not in (400, 409, 422):
+                raise
+        else:
+            return True
+    await client.post("/volumes/create", body | _read_pool_settings(project, name))
+    return False
+
+
+def _read_pool_settings(project: Project, name: str) -> dict[str, Any]:
+    """Return the settings that put the volume into the storage pool, so that its files need not move there later."""
+    services = project.document["services"]
+    users = (services[each] for each, mount in _list_mounts(project) if mount["source"] == name)
+    is_global = any((service.get("deploy") or {}).get("mode") == "global" for service in users)
+    own = (project.document.get("volumes") or {}).get(name) or {}
+    given = {**({} if is_global else project.document.get(_EXTENSION) or {}), **(own.get(_EXTENSION) or {})}
+    # Variables make texts of the values. The dry run has checked them.
+    copies, pooled = str(given.get("copies", "")), str(given.get("pooled", "")).lower()
+    return (
+        {"copies": int(copies)}
+        if copies.isdecimal() and int(copies) > 1
+        else {"pooled": True}
+        if pooled == "true"
+        else {}
+    )
+
+
+def _describe_copying(project: Project, name: str, *, on_all_nodes: bool) -> str:
+    copying = f"copying {', '.join(map(_show, _list_tops(project.folders[name])))} to volume {name}"
+    if on_all_nodes:
+        return f"{copying}, which every node can mount"
+    services = ", ".join(dict.fromkeys(each for each, mount in _list_mounts(project) if mount["source"] == name))
+    return (
+        f"{copying}; all replicas of {services} will run on the volume's node, and wait while that node is down, unless"
+        " the file has `x-hivemind: {copies: 2}` at its top"
+    )
 
 
 def _list_tops(folder: Folder) -> Collection[Path]:
@@ -249,7 +305,7 @@ def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | No
         mounted = [mount.get("source") for mount in service.get("volumes", ()) if mount["type"] == "volume"]
         if name in mounted:
             for other in mounted:
-                if homes.get(other):
+                if homes.get(other) not in (None, ALL_NODES):
                     return homes[other]
     return None
 
@@ -260,7 +316,8 @@ async def _fill(client: Client, name: str, folder: Folder, *, node: str | None) 
 
     def pack(write: Write) -> None:
         with tempfile.TemporaryDirectory() as empty:
-            archive.write_archive(folder.path.resolve() if is_whole else Path(empty), write, "zstd")
+            if archive.write_archive(folder.path.resolve() if is_whole else Path(empty), write, "zstd"):
+                raise archive.ArchiveError("a file changed while it was read")
 
     params = {} if node is None else {"node": node}
     answer = await upload(client, f"/volumes/{path_part(name)}/restore", pack, **params)

@@ -27,10 +27,10 @@ def make_deploy_command(
     env_files: Sequence[Path] = (),
     *,
     only: Sequence[str] = (),
-    prune: bool = True,
+    prune: bool | None = None,
 ) -> list[str]:
     """Return the words of ``hivemind stack deploy`` with these arguments."""
     words = ["hivemind", "stack", "deploy", *filter(None, [name])]
     for flag, values in (("-f", files), ("--profile", profiles), ("--env-file", env_files), ("--only", only)):
         words += [word for value in values for word in (flag, str(value))]
-    return words if prune else [*words, "--no-prune"]
+    return words if prune is None else [*words, "--prune" if prune else "--no-prune"]

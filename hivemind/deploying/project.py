@@ -27,7 +27,8 @@ def deploy_project(
     orders: Orders,
     *,
     whole: Project | None = None,
-    prune: bool = True,
+    prune: bool | None = None,
+    pull: bool = False,
     build: bool | None = None,
     force_recreate: bool = False,
 ) -> dict[str, Any]:
@@ -53,7 +54,7 @@ def deploy_project(
         _put(connection, project, prune=prune, dry_run=True)
     has_folders = project.folders or orders.overwrite or orders.keep
     copied, readers = _update_folders(own, project, orders, dry_run=False) if has_folders else ({}, set())
-    answer = _put(connection, project, prune=prune, source=source)
+    answer = _put(connection, project, prune=prune, pull=pull, source=source)
     _note_differences(answer)
     outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
     if restarted := _add_folder_changes(answer, copied, outdated):
@@ -62,7 +63,7 @@ def deploy_project(
 
 
 def plan_project(
-    connection: Connection, project: Project, orders: Orders, *, prune: bool, build: bool | None
+    connection: Connection, project: Project, orders: Orders, *, prune: bool | None, build: bool | None
 ) -> dict[str, Any]:
     """Return the answer that `deploy_project` would give, with the changed fields. Changes nothing."""
     from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
@@ -95,9 +96,9 @@ def _update_folders(
 
     folders.check_orders(project, orders)
     volumes = fetch_volumes(connection, project.name)
-    homes = {volume["name"]: volume["node_id"] for volume in volumes}
+    homes = {each["name"]: folders.ALL_NODES if each["type"] == "folder" else each["node_id"] for each in volumes}
     # The cluster does not manage the files of other types.
-    others = {volume["name"] for volume in volumes if volume["type"] != "local"}
+    others = {volume["name"] for volume in volumes if volume["type"] not in ("local", "folder")}
     project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
     edits = connection.run(lambda client: folders.compare_folders(client, project, homes, orders))
     changes = {name: "update" for name, each in edits.items() if each.changes_files}
@@ -126,12 +127,15 @@ def _put(
     connection: Connection,
     project: Project,
     *,
-    prune: bool,
+    prune: bool | None,
+    pull: bool = False,
     dry_run: bool = False,
     quiet: bool = False,
     source: dict[str, Any] | None = None,
 ) -> dict[str, Any]:
-    body = {"compose": project.document, "source": source, "prune": prune, "dry_run": dry_run}
+    body = {"compose": project.deployed_document, "source": source, "dry_run": dry_run}
+    # Released versions know neither null nor `pull`.
+    body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, quiet=quiet))
     for warning in () if quiet else answer["warnings"]:
         warn(warning)

@@ -20,6 +20,7 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
     services = project.document["services"]
     _require(services, names)
     kept = set(list_needed(services, names)) if with_needed else set(names)
+    project = replace(project, inactive=(*project.inactive, *(name for name in services if name not in kept)))
     return _replace_services(project, {name: service for name, service in services.items() if name in kept})
 
 

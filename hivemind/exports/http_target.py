@@ -12,7 +12,7 @@ import httpx2
 import trio
 
 from hivemind.exports.delivery import TargetAway
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 TIMEOUT = httpx2.Timeout(60.0, connect=10.0)
 """Busy targets take long for a batch, and would get it again after a timeout."""
@@ -65,7 +65,7 @@ async def fetch_answer(name: str, request: Awaitable[httpx2.Response]) -> httpx2
     try:
         return await request
     except REQUEST_ERRORS as error:
-        raise TargetAway(f"{name}: {str(error) or type(error).__name__}") from error
+        raise TargetAway(f"{name}: {describe_error(error)}") from error
 
 
 def authorization(login: bytes) -> str:

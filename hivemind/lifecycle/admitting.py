@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -11,6 +10,7 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus import clock
 from consensus.commands import AddNode, UseJoinToken
 from consensus.log.errors import ConsensusError
 from consensus.model.join_token import JoinToken
@@ -85,7 +85,7 @@ class Admissions:
         identity = self._identity()
         try:
             ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
-            certificate_pem = ca.sign(asked.csr_pem, asked.node_id, now_s=time.time())
+            certificate_pem = ca.sign(asked.csr_pem, asked.node_id, now_s=clock.now_s())
         except CertificateInvalid as error:
             raise PeerRefusal("invalid", str(error)) from error
         if token is not None:
@@ -129,7 +129,7 @@ class Admissions:
         if token is None:
             log.warning("join_denied", node=asked.node_id, address=address, reason="wrong join secret")
             raise PeerRefusal("denied", "the join token's secret is wrong, or the token was revoked")
-        if (problem := token.problem_for(asked.node_id, time.time())) is not None:
+        if (problem := token.problem_for(asked.node_id, clock.now_s())) is not None:
             log.warning("join_denied", node=asked.node_id, address=address, reason=problem)
             raise PeerRefusal("denied", problem)
         return token

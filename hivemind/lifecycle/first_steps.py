@@ -30,8 +30,10 @@ class StartAsLearner(Struct, frozen=True, tag="Learn"):
     peers: list[tuple[str, str, int]]
 
 
-class StartFromBackup(Struct, frozen=True, tag="Restored"):
-    """Start Raft on the log that was made from a backup, and become the only member of the cluster."""
+class StartFromBackup(Struct, frozen=True, tag="Restored", omit_defaults=True):
+    """Start Raft on the log that was made from a backup of the cluster `previous`, and become the only member."""
+
+    previous: str = ""
 
 
 FirstSteps = StartAsFounder | StartAsLearner | StartFromBackup

@@ -43,9 +43,11 @@ class Admission(Struct, frozen=True):
 
 
 async def join_cluster(
-    node_id: str, facts: NodeFacts, seeds: Sequence[tuple[str, int]], token: JoinToken
+    node_id: str, facts: NodeFacts, seeds: Sequence[tuple[str, int]], token: JoinToken, *, patience_s: float = 0.0
 ) -> tuple[Identity, Admission]:
     """Tries until a member admits this node.
+
+    `patience_s`: how long the cluster may take to count this node's earlier daemon as lost, and to free its name.
 
     Raises:
         JoinRefused: the text is the member's.
@@ -53,7 +55,7 @@ async def join_cluster(
     key_pem = make_key()
     csr_pem = make_csr(key_pem, node_id)
     body: dict[str, Any] = {"facts": msgspec.to_builtins(facts)}
-    attempt = 0
+    attempt, until_s = 0, trio.current_time() + patience_s
     while True:
         for seed in seeds:
             where = f"{seed[0]}:{seed[1]}"
@@ -64,7 +66,8 @@ async def join_cluster(
                 )
                 admission = msgspec.convert(answer, Admission)
             except PeerRefusal as error:
-                if error.code not in _TEMPORARY:
+                is_awaited = error.code == "conflict" and trio.current_time() < until_s
+                if error.code not in _TEMPORARY and not is_awaited:
                     raise JoinRefused(f"{where} refused this node: {error.message}") from error
                 log.warning("join_delayed", seed=where, reason=error.message)
             except (PeerUntrusted, PeerIncompatible) as error:

@@ -12,7 +12,9 @@ import structlog
 import trio
 
 from consensus.commands import RemoveNode, SetMaintenance
+from consensus.log.features import FIELDS_SINCE
 from consensus.queries.addresses import list_departing
+from consensus.queries.leaving import explain_last
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.attempts import try_command
@@ -75,8 +77,8 @@ class Leaving:
         """
         await trio.lowlevel.checkpoint()
         state = self._fsm.state
-        if len(state.nodes) == 1 and not all(task.is_ended_attempt for task in state.tasks.values()):
-            raise PeerRefusal("conflict", "this is the last node, and no other could run its apps: delete them first")
+        if reason := explain_last(state, self._node_id):
+            raise PeerRefusal("conflict", reason)
         for hold in list_written(state, self._node_id) if self._has_others() else ():
             if hold.pinned:
                 raise PeerRefusal("conflict", hold.message)
@@ -86,15 +88,25 @@ class Leaving:
     async def run(self) -> None:
         """Waits for the request; returns when the node has left the cluster."""
         await self._asked.wait()
-        while not await self._drain():
-            log.warning("leaving_given_up", reason="the node was activated")
+        while reason := await self._remove() if await self._drain() else "the node was activated":
+            log.warning("leaving_given_up", reason=reason)
             service_manager.started(f"node {self._node_id} runs")
             self._asked = trio.Event()
             await self._asked.wait()
-        await self._until_agreed(RemoveNode(node_id=self._node_id, force=True))
         await self._until_voteless()
         await self._membership.leave(timeout_s=GOODBYE_TIMEOUT_S)
         log.info("left", node=self._node_id)
+
+    async def _remove(self) -> str:
+        """Have this node removed. If it has become the last one for the apps, it takes them back, and returns why."""
+        state, node_id = self._fsm.state, self._node_id
+        can_ask = state.feature_level >= FIELDS_SINCE[RemoveNode, "unless_last"]
+        if not (reason := explain_last(state, node_id) if node_id in state.nodes else ""):
+            reason = await self._until_agreed(RemoveNode(node_id=node_id, force=True, unless_last=can_ask))
+        if node_id not in self._fsm.state.nodes:
+            return ""
+        await self._until_agreed(SetMaintenance(node_id=node_id, enable=False))
+        return reason
 
     async def _drain(self) -> bool:
         """Give away all that others can take. Returns False if a user activates the node while it waits for volumes."""
@@ -133,12 +145,14 @@ class Leaving:
         replaced = (hold for hold in mirrored if not hold.blocked or _has_free_host(state, hold.volume))
         return [*list_holds(state, self._node_id), *replaced]
 
-    async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> None:
+    async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> str:
+        """Return the cluster's refusal; "" if there is none."""
         # The leader refuses the proposals of a removed node, such as the repetition of one whose answer came late.
         while self._node_id not in self._fsm.state.removed_nodes:
-            if (await try_command(self._proposer, command)).is_answered:
-                return
+            if (attempt := await try_command(self._proposer, command)).is_answered:
+                return attempt.problem
             await trio.sleep(_RETRY_S)
+        return ""
 
     async def _until_empty(self) -> None:
         while True:
@@ -146,6 +160,8 @@ class Leaving:
             state = self._fsm.state
             if not state.list_unfinished_tasks(self._node_id) and not list_departing(state, self._node_id):
                 return
+            if explain_last(state, self._node_id):
+                return  # No node could take the replicas.
             await self._fsm.watch.wait_past(index)
 
     async def _until_another_leads(self) -> None:

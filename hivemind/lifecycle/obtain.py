@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import socket
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -32,6 +33,8 @@ from runtime.peers.errors import IdentityBroken, IdentityMissing, TokenInvalid
 
 log = structlog.get_logger()
 
+_VERDICT_S = 30.0
+"""How long after the grace of its restart a node counts as lost, at most."""
 _EXAMPLE_PASSWORD = "password"
 """The API reference logs in with it, so clusters that are set up to run its examples must still start."""
 
@@ -63,23 +66,29 @@ async def obtain_identity(
             f"name: expected {identity.node_id!r}, which {config.data_dir} belongs to, got {config.name!r}"
         )
     await _check_seeds(config, identity, now_s())
-    if not identity.expired(now_s()):
+    may_join = bool(config.join) and (config.token is not None or config.cluster_secret is not None)
+    lacks_log = not (config.data_dir / "raft").exists() and first_steps.load(config.data_dir) is None
+    if not identity.expired(now_s()) and not (lacks_log and may_join):
         if config.first_start:
             given = ", ".join(config.first_start)
             log.info("settings_ignored", settings=given, reason="they are only for the first start")
         return identity
-    if not config.join or (config.token is None and config.cluster_secret is None):
+    if not may_join:
         raise StartupError(
             f"the certificate of node {identity.node_id!r} has expired: start it with --join and --token to renew it,"
-            f" or set this machine's clock if {_day(now_s())} is not today's date"
+            f" or set this machine's clock if {_day(now_s())} is not today's date. If no other node runs, renew it"
+            f" with `hivemind admin renew --from {shlex.quote(str(config.data_dir))}`"
         )
-    log.warning("certificate_expired", node=identity.node_id, action="joining again by token")
+    log.warning(
+        "log_missing" if lacks_log else "certificate_expired", node=identity.node_id, action="joining again by token"
+    )
     if config.cluster_secret is not None:
         join_secret = await _join_secret(config.cluster_secret)
         token = await bootstrap.member_token(config, identity.node_id, join_secret)
     else:
         token = _given_token(config)
-    return await _join(config, identity.node_id, facts, config.join, token, known=True)
+    patience_s = config.restart_grace_s + _VERDICT_S if lacks_log else 0.0
+    return await _join(config, identity.node_id, facts, config.join, token, known=not lacks_log, patience_s=patience_s)
 
 
 async def _check_seeds(config: DaemonConfig, identity: Identity, now_s: float) -> None:
@@ -209,9 +218,10 @@ async def _join(
     token: JoinToken,
     *,
     known: bool,
+    patience_s: float = 0.0,
 ) -> Identity:
     try:
-        identity, admission = await join_cluster(node_id, facts, members, token)
+        identity, admission = await join_cluster(node_id, facts, members, token, patience_s=patience_s)
     except JoinRefused as error:
         raise StartupError(str(error)) from error
     if not known:

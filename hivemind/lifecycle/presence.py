@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import structlog
 import trio
@@ -64,9 +64,13 @@ class Presence:
             await trio.sleep(_RETRY_S)
 
     async def announce_start(
-        self, steps: FirstSteps | None, first_steps_done: Callable[[], None], serving: trio.Event
+        self,
+        steps: FirstSteps | None,
+        first_steps_done: Callable[[], None],
+        serving: trio.Event,
+        caught_up: Callable[[], Awaitable[None]],
     ) -> None:
-        """Reports this node as ready once its API is `serving`.
+        """Reports this node as ready once its API is `serving`, and its replica has `caught_up`.
 
         A founder first founds the cluster, and a restored node adds itself to it.
 
@@ -79,6 +83,7 @@ class Presence:
             await insist(self._proposer, AddNode(node_id=self._node_id, facts=self._facts))
         # Clients choose among the ready nodes, and connect to them at once.
         await serving.wait()
+        await caught_up()
         outcome = await insist(
             self._proposer, StartNode(node_id=self._node_id, boot_id=self._boot_id, facts=self._facts)
         )

@@ -1,4 +1,4 @@
-"""Hands the volumes with copies that this node writes to other nodes, before its machine shuts down.
+"""Hands the volumes with copies that this node writes to other nodes, before its machine or its service stops.
 
 The unit is ordered after the engine and the network, and systemd unmounts the storage pool after all services. So these
 still work while the daemon stops. A mere restart of the daemon moves nothing: its containers keep running.
@@ -43,7 +43,7 @@ class Shutdown:
 
     Args:
         has_leader: whether this node knows a leader.
-        is_machine_stopping: whether the machine reboots or powers off.
+        is_final: whether the machine or the service stops, so that no daemon follows soon.
     """
 
     def __init__(
@@ -53,17 +53,17 @@ class Shutdown:
         proposer: Proposer,
         *,
         has_leader: Callable[[], bool],
-        is_machine_stopping: Callable[[], Awaitable[bool]],
+        is_final: Callable[[], Awaitable[bool]],
     ) -> None:
         self._node_id = node_id
         self._fsm = fsm
         self._proposer = proposer
         self._has_leader = has_leader
-        self._is_machine_stopping = is_machine_stopping
+        self._is_final = is_final
 
     async def hand_over(self) -> None:
-        """If the machine shuts down, return when each group has another writer or cannot get one in time."""
-        if not any(group.mirrors for group in self._list_written()) or not await self._is_machine_stopping():
+        """If no daemon follows, return when each group has another writer or cannot get one in time."""
+        if not any(group.mirrors for group in self._list_written()) or not await self._is_final():
             return
         service_manager.delay_stop("handing volumes over to their copies", LONGEST_S + _REST_OF_STOP_S)
         # Only those of now: a node that shuts down, too, must not get its own back.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import socket
@@ -39,14 +38,12 @@ from runtime.network.overlay import wireguard
 from runtime.network.overlay.choice import choose
 from runtime.network.overlay.claim import Claim
 from runtime.node import disks
+from runtime.node.time_service import is_synchronised
 from runtime.peers.errors import PeerError
 from runtime.proxy.haproxy import ProxyError, find_program
 from runtime.volumes.pool import support
 from runtime.volumes.pool.place import choose_directory, may_have_data
 
-_TIME_ERROR = 5
-"""adjtimex(2) returns it while the clock is not synchronised."""
-_TIMEX_BYTES = 256
 _WRITES = 9
 _ANSWER_S = 2.0
 
@@ -67,7 +64,7 @@ async def examine(config: DaemonConfig) -> list[Finding]:
         findings.keepalived(is_installed=find_command("keepalived") is not None),
         findings.lego(find_command("lego")),
         *([findings.git(find_command("git"))] if docker else ()),
-        findings.clock(await trio.to_thread.run_sync(_synchronised), await _clocks(config)),
+        findings.clock(await trio.to_thread.run_sync(is_synchronised), await _clocks(config)),
         *_address(config),
         *await trio.to_thread.run_sync(_disk, config.data_dir),
         await trio.to_thread.run_sync(_examine_pool, config, docker),
@@ -188,15 +185,6 @@ def _proxy() -> Finding:
     except (ProxyError, subprocess.CalledProcessError) as error:
         return findings.proxy("", str(error))
     return findings.proxy(version)
-
-
-def _synchronised() -> bool | None:
-    """Asks the kernel by adjtimex(2), with no change of the clock."""
-    adjtimex = getattr(ctypes.CDLL(None, use_errno=True), "adjtimex", None)
-    if adjtimex is None:
-        return None
-    state = adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
-    return None if state < 0 else state != _TIME_ERROR
 
 
 async def _clocks(config: DaemonConfig) -> dict[str, float]:

@@ -17,6 +17,7 @@ engine.py             which engine runs this node's tasks; engine_memory.py: rem
 facts.py              engine, sizes and addresses of this node; fact_keeper.py: reports their changes
 data_values.py        the values of secrets and configs for the node's containers; secret_reader.py: for other uses
 container_network.py  starts and removes this node's part of the overlay
+predecessors.py       ends the proxy and the addresses of an earlier node of this machine
 heap.py               the settings of malloc and of the garbage collector
 signals.py            SIGTERM, SIGINT and SIGHUP
 lockfile.py           one daemon for each data-dir; data_dir.py: makes one fit for a new node

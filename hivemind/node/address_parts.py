@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 
 import trio
 
+from consensus import clock
 from hivemind.cluster.orchestrator_deps import LeaderRaft
 from hivemind.node.core import NodeCore
 from hivemind.observability import service_manager
@@ -28,7 +28,7 @@ class AddressParts:
 
         folder = find_folder(core.identity.cluster_id, core.node_id)
         self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
-        self._watch = AddressWatch(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
+        self._watch = AddressWatch(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
 
     def list_parts(self) -> list[Part]:
         return [Part("addresses", self.holder.run), Part("address-alerts", self._watch.run)]

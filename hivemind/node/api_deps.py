@@ -63,6 +63,7 @@ def make_api_deps(
         nodes=core.nodes,
         check_login=images.local.check_login,
         volumes=containers.volumes,
+        folders=containers.folders,
         scans=images.scans,
         exports=exports,
         cloud=cloud,

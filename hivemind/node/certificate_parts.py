@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from functools import partial
 
+from consensus import clock
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
 from consensus.queries.namespaces import map_namespaces
@@ -34,7 +34,7 @@ class CertificateParts:
 
     def __init__(self, core: NodeCore, keys: DataKeys, member_keys: MemberKeys, secrets: SecretReader) -> None:
         self.served = ServedCertificates(core.fsm, keys)
-        self.uploads = Uploads(keys, time.time)
+        self.uploads = Uploads(keys, clock.now_s)
         # The proxy has no certificate for the API.
         self._responder = (
             None
@@ -53,7 +53,7 @@ class CertificateParts:
                 ca=partial(_ca, core.fsm, member_keys),
             ),
             rng=core.rng,
-            now_s=time.time,
+            now_s=clock.now_s,
             pace=FAST if core.config.preset == "local" else None,
             answering=answering(lambda: core.fsm.state),
         )

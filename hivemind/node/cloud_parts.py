@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-import time
 from collections.abc import Awaitable, Callable
 
 import structlog
@@ -11,6 +10,7 @@ import trio
 from nacl.exceptions import CryptoError
 
 from api.interfaces.cloud_instance import CloudAway
+from consensus import clock
 from consensus.log.errors import ConsensusError
 from consensus.model.cluster import Cluster
 from consensus.queries.machine_order import derive_token_secret
@@ -90,7 +90,7 @@ class CloudParts:
             token=token,
             leave=leave,
             rng=core.rng,
-            now_s=time.time,
+            now_s=clock.now_s,
         )
         self._pools = NodePools(
             core.fsm,
@@ -100,7 +100,7 @@ class CloudParts:
             key=keys.of_fingerprints,
             scheme=core.config.public_scheme,
             cpu_use=lambda: cpu_use_of(membership),
-            now_s=time.time,
+            now_s=clock.now_s,
         )
         self._addresses = AddressKeeper(
             core.fsm,
@@ -108,7 +108,7 @@ class CloudParts:
             LeaderRaft(core.raft),
             self._drivers.open_addresses,
             ask=lambda node_id, address: core.nodes.call(node_id, REPORT, address),
-            now_s=time.time,
+            now_s=clock.now_s,
         )
         record = core.config.data_dir / "cloud-addresses.json"
         bind = core.facts.address if is_on_loopback else core.config.bind

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 
+from consensus.clock import CLOCK
 from hivemind.api_server import upkeep
 from hivemind.api_server.upkeep import Upkeep
 from hivemind.cluster import orchestrator_deps, state_check, view
+from hivemind.cluster.clock_watch import ClockWatch
 from hivemind.cluster.gossip_exchange import serve_exchanges
 from hivemind.cluster.known_peers import PeerKeeper
 from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
+from hivemind.cluster.reversion_watch import report_reversions
 from hivemind.cluster.state_check import StateCheck
 from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
@@ -63,10 +67,12 @@ class ClusterParts:
             fsm,
             core.proposer,
             has_leader=lambda: core.raft.leader_id is not None,
-            is_machine_stopping=service_manager.is_machine_stopping,
+            is_final=service_manager.is_stopping_for_good,
         )
         self.ping = Ping(channel)
         self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
+        self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_peers, core))
+        self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
         self._serve(core, membership)
 
     def _serve(self, core: NodeCore, membership: Membership) -> None:
@@ -97,7 +103,17 @@ class ClusterParts:
             Part("state-check", self.state_check.run, optional=False),
             Part("leader-calls", self._leader_calls.run, optional=False),
             Part("members", self.members.run, optional=False),
+            Part("clocks", self.clocks.run, optional=False),
+            Part("reversions", self._report_reversions),
         ]
+
+
+def _list_peers(core: NodeCore) -> list[str]:
+    """Return the nodes whose clocks this one asks, the best ones first."""
+    leader = [core.raft.leader_id] if core.raft.leader_id else []
+    # With three voters or more, they are enough for a majority.
+    others = () if len(core.raft.voters) >= 3 else sorted(core.addresses.others(core.node_id))
+    return [*leader, *core.raft.voters, *others]
 
 
 def _state_check(core: NodeCore, membership: Membership) -> StateCheck:

@@ -14,6 +14,7 @@ from hivemind.cluster.dead_nodes import DeadNodes
 from membership import Membership, MemberState
 from runtime.engine.errors import EngineError
 from runtime.network.dns.service import NameService
+from runtime.network.nft import resets
 from runtime.network.nft.driver import PacketRules
 from runtime.network.nft.errors import NftError
 from runtime.network.overlay import keys, rule_store
@@ -69,6 +70,7 @@ class ContainerNetwork:
         try:
             await self._names.remove()
             await self._packet_rules.remove()
+            await resets.remove_rules()
             await self._overlay.remove()
             keys.forget(self._data_dir)
             rule_store.forget(self._data_dir)

@@ -37,6 +37,8 @@ from runtime.volumes.backups.dumps import DumpCommands
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
+from runtime.volumes.folders.copies import FolderCopies
+from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
 from runtime.volumes.mirrors.node import NodeMirrors
 from runtime.volumes.pool.growth import Growth
@@ -84,7 +86,9 @@ class ContainerParts:
             network.packet_rules.note_report()
             tracing.containers.note(task_id, status)
 
-        self.fences = make_fence_keeper(core, caught_up)
+        self.fences = make_fence_keeper(core, caught_up, lambda: self.mirrors.measure_lags())
+        self.folders = folders = FolderStore(images.content, lambda: fsm.state, config.data_dir / "folder-syncs")
+        self.folder_copies = FolderCopies(core.engine, folders, cluster_id=core.identity.cluster_id, node_id=node_id)
         self.agent = Agent(
             node_id=node_id,
             cluster_id=core.identity.cluster_id,
@@ -106,6 +110,7 @@ class ContainerParts:
             drain=proxy.drain.wait,
             pool=self.pool,
             fences=self.fences,
+            provide_folder=self.folder_copies.provide,
         )
         self.former_nodes = FormerNodes(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = VitalsSampler(
@@ -146,11 +151,19 @@ class ContainerParts:
             urls=urls,
             commands=dump_commands,
         )
-        self.dump_restores = DumpRestores(backups, dump_commands, self.agent.volumes)
+        self.dump_restores = DumpRestores(
+            backups,
+            dump_commands,
+            volume_data,
+            self.agent.volumes,
+            fsm=fsm,
+            proposer=core.proposer,
+            caught_up=caught_up,
+        )
         core.nodes.serve(RESTORE_DUMP, self.dump_restores.restore)
         self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
-        self.mirrors = NodeMirrors(
+        self.mirrors: NodeMirrors = NodeMirrors(
             fsm=fsm,
             proposer=core.proposer,
             nodes=core.nodes,
@@ -173,6 +186,7 @@ class ContainerParts:
             Part("former-nodes", self.former_nodes.run),
             Part("vitals", self.vitals.run),
             Part("pool-moves", self.pool_moves.run),
+            Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
             Part("volume-copies", self.mirrors.run),
             Part("copy-watch", self.copy_watch.run),

@@ -11,6 +11,8 @@ from functools import partial
 import structlog
 import trio
 
+from consensus.clock import CLOCK
+from consensus.raft.errors import describe_rejoin
 from consensus.replica.row_encoding import prepare_encoding
 from hivemind.cluster.gossip_meta import Intent
 from hivemind.lifecycle import first_steps, leaving
@@ -61,15 +63,22 @@ class Daemon:
             current_part.set(parts.cluster.failures.open_part("daemon"))
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
             heap.exclude_objects()
+            CLOCK.start()
             try:
                 async with trio.open_nursery() as nursery:
                     await self._start(parts, nursery)
                     await wait_first(stop.wait, self._left.wait)
-                    await self._stop(parts, left=self._left.is_set())
+                    has_left = self._left.is_set()
+                    await self._stop(parts, left=has_left)
                     nursery.cancel_scope.cancel()
             finally:
+                CLOCK.stop()
                 parts.certificates.close()
                 await parts.cloud.aclose()
+        if has_left:
+            # Only now: Raft and gossip write their files until they have ended.
+            core = self.core
+            await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.fsm.state, core.node_id)
 
     async def _start(self, parts: Parts, nursery: trio.Nursery) -> None:
         core, config = self.core, self.core.config
@@ -98,13 +107,21 @@ class Daemon:
         with listening("peer channel, --peer-port", config.bind, config.peer_port):
             await nursery.start(self.core.channel.run)
         await nursery.start(parts.membership.run)
+        # Before this node can lead, and so prune or sign anything.
+        await parts.cluster.clocks.compare()
         await self._start_raft(nursery)
         nursery.start_soon(self._watch_fault)
         nursery.start_soon(self._watch_refusal)
 
     def _list_lifecycle_parts(self, parts: Parts) -> list[Part]:
         first_steps_done = partial(first_steps.done, self.core.config.data_dir)
-        announce = partial(parts.cluster.presence.announce_start, self._steps, first_steps_done, self._serving)
+        announce = partial(
+            parts.cluster.presence.announce_start,
+            self._steps,
+            first_steps_done,
+            self._serving,
+            parts.cluster.view.caught_up,
+        )
         meet = partial(parts.cluster.presence.meet_peers, parts.membership, self.core.addresses)
         return [
             self._make_vital("removal", partial(self._watch_removal, parts)),
@@ -147,9 +164,9 @@ class Daemon:
                 case StartAsLearner(voters=voters):
                     raft.learn(voters)
                 case StartFromBackup() | None:
+                    data_dir = self.core.config.data_dir
                     raise StartupError(
-                        f"{self.core.config.data_dir} has an identity but no Raft log: restore it from a backup,"
-                        " or remove this node from the cluster, move the directory aside and join again"
+                        f"{data_dir} has an identity but no Raft log. {describe_rejoin(data_dir / 'raft')}"
                     )
         await nursery.start(raft.run)
 
@@ -189,9 +206,6 @@ class Daemon:
             await parts.cluster.presence.announce_restart()
             await parts.containers.fences.extend(self.core.config.restart_grace_s)
         await parts.api.wait_ended()
-        if left:
-            core = self.core
-            await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.fsm.state, core.node_id)
 
     async def _clean_up(self, parts: Parts) -> None:
         """Returns when this node's containers and networks are gone from the machine, or after a time limit."""
@@ -202,5 +216,6 @@ class Daemon:
             await parts.proxy.remove()
             await parts.containers.data_delivery.clear()
             await parts.containers.agent.scratch.remove_all()
+            await parts.containers.folder_copies.remove_unused(spared_s=0)
             if parts.network.container_network is not None:
                 await parts.network.container_network.remove()

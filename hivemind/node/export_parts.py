@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
+from consensus import clock
 from hivemind.alerting.notifier import FAST, AlertNotifier
 from hivemind.alerting.senders import Senders
 from hivemind.cluster.orchestrator_deps import LeaderRaft
@@ -29,15 +29,15 @@ class Tracing:
     """Made before the agent, which reports the states of containers to `containers`."""
 
     def __init__(self, core: NodeCore, secrets: SecretReader) -> None:
-        self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=time.time)
-        self.requests = RequestTracer(self.export.settings, self.export.keep, rng=core.rng, now_s=time.time)
+        self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=clock.now_s)
+        self.requests = RequestTracer(self.export.settings, self.export.keep, rng=core.rng, now_s=clock.now_s)
         self.containers = ContainerSpans(
             core.node_id,
             core.fsm,
             lambda: bool(self.export.settings().endpoint),
             self.export.keep,
             rng=core.rng,
-            now_s=time.time,
+            now_s=clock.now_s,
         )
 
 
@@ -70,16 +70,16 @@ class ExportParts:
             login=secrets.named,
             folder=config.data_dir,
             rng=core.rng,
-            now_s=time.time,
+            now_s=clock.now_s,
         )
-        senders = Senders(urls, secret=secrets.named, now_s=time.time)
+        senders = Senders(urls, secret=secrets.named, now_s=clock.now_s)
         self._alerts = AlertNotifier(
             fsm,
             core.leader_proposer,
             LeaderRaft(core.raft),
             senders,
             rng=core.rng,
-            now_s=time.time,
+            now_s=clock.now_s,
             pace=FAST if config.preset == "local" else None,
         )
         self.on_nodes = Exports(

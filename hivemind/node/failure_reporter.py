@@ -5,11 +5,11 @@ The node proposes these alerts itself, because the leader's orchestrator may be 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import trio
 
+from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
@@ -74,7 +74,7 @@ class FailureReporter:
         raised = {part for node_id, part in list_failing_parts(state.alerts.values()) if node_id == self._node_id}
         for part in sorted(raised | problems.keys()):
             subject = name_subject(self._node_id, part)
-            yield from match_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), time.time())
+            yield from match_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), clock.now_s())
 
     def _word_problems(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:
         node = f"node {self._node_id}"

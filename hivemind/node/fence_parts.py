@@ -7,13 +7,17 @@ from collections.abc import Awaitable, Callable
 from hivemind.node.core import NodeCore
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.holder import has_program
+from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.keeper import FenceKeeper
 from runtime.volumes.fence.kernel import LinuxKernel
-from runtime.volumes.mirrors.services import LEASE, LeaseRequest
+from runtime.volumes.fence.override import OverrideFile
+from runtime.volumes.mirrors.services import LEASE, PROMISE, LeaseRequest
 from runtime.volumes.results import VolumeUnreachable
 
 
-def make_fence_keeper(core: NodeCore, caught_up: Callable[[], Awaitable[None]]) -> FenceKeeper:
+def make_fence_keeper(
+    core: NodeCore, caught_up: Callable[[], Awaitable[None]], measure_lags: Callable[[], dict[str, dict[str, float]]]
+) -> FenceKeeper:
     async def ask_leader(request: LeaseRequest) -> dict[str, float]:
         if (leader_id := core.raft.leader_id) is None:
             raise VolumeUnreachable("the cluster has no leader now")
@@ -26,7 +30,13 @@ def make_fence_keeper(core: NodeCore, caught_up: Callable[[], Awaitable[None]]) 
         proposer=core.proposer,
         engine=core.engine,
         kernel=LinuxKernel(),
-        ask=ask_leader,
+        grants=Grants(
+            core.node_id,
+            ask_leader=ask_leader,
+            ask_mirror=lambda node_id, request: core.nodes.call(node_id, PROMISE, request),
+            measure_lags=measure_lags,
+            override=OverrideFile(core.config.data_dir),
+        ),
         caught_up=caught_up,
         obstacle=_find_obstacle(core),
     )

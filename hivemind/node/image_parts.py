@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from consensus import clock
 from hivemind.node.core import NodeCore
 from runtime.builds.gateway import BuildGateway
 from runtime.builds.node import NodeBuilder
@@ -64,19 +64,19 @@ class ImageParts:
             node_id=node_id,
             folder=config.data_dir,
             local=core.engine_is_local,
-            now_s=time.time,
+            now_s=clock.now_s,
             caught_up=caught_up,
             free_cache=None if docker is None else docker.builds.free_cache,
         )
-        self._content = Content(
+        self.content = Content(
             folder=config.data_dir / "registry",
             fsm=fsm,
             proposer=core.proposer,
             nodes=core.nodes,
         )
-        self.distribution = Distribution(self._content)
+        self.distribution = Distribution(self.content)
         self.registry = Door(self.distribution, bind=config.bind, port=config.registry_port)
-        self.upkeep = RegistryUpkeep(node_id, fsm, core.proposer, self._content, caught_up)
+        self.upkeep = RegistryUpkeep(node_id, fsm, core.proposer, self.content, caught_up)
         source = ClusterSource(lambda: fsm.state, self.registry, obstacle=_registry_obstacle(core))
         lent_names = LentNames(None if docker is None else docker.builds, config.data_dir)
         self.pulls = ImagePulls(
@@ -96,30 +96,30 @@ class ImageParts:
         )
         self.builds = BuildGateway(
             local=self.builder,
-            blobs=self._content.blobs,
+            blobs=self.content.blobs,
             state=lambda: fsm.state,
             nodes=core.nodes,
         )
         self.local = NodeImages(engine, self.pulls, self.cleaner, partial(plain_name, self.registry.address))
         trivy = Trivy(None if config.trivy == "off" else config.trivy, config.data_dir / "trivy")
-        vulnerabilities = VulnerabilityDatabase(trivy, config.trivy_db_repository, now_s=time.time)
+        vulnerabilities = VulnerabilityDatabase(trivy, config.trivy_db_repository, now_s=clock.now_s)
         java_repository = config.trivy_java_db_repository or derive_java_repository(config.trivy_db_repository)
         self._scans = NodeScans(
             engine,
             self.pulls,
             trivy,
             vulnerabilities,
-            JavaDatabase(trivy, java_repository, now_s=time.time),
+            JavaDatabase(trivy, java_repository, now_s=clock.now_s),
             PackageLists(trivy.folder / "packages"),
             core.proposer,
             node_id=node_id,
-            now_s=time.time,
+            now_s=clock.now_s,
             feature_level=lambda: fsm.state.feature_level,
         )
         self._running_scans = RunningScans(self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up)
         self.scans = ScanGateway(core.nodes, self._scans, fsm)
         self.local.serve(core.nodes)
-        ContentServer(self._content).serve(core.nodes)
+        ContentServer(self.content).serve(core.nodes)
 
     def list_parts(self) -> list[Part]:
         return [

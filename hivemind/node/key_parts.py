@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from consensus import clock
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.mount_passwords import MountPasswordSealer
@@ -21,7 +20,7 @@ class KeyParts:
     def __init__(self, core: NodeCore) -> None:
         config, fsm, channel = core.config, core.fsm, core.channel
         self.member_keys = member_keys = MemberKeys(lambda: core.identity_keeper.identity.member_keys)
-        self.member_key_rotation = MemberKeyRotation(core.identity_keeper, fsm, core.proposer, channel, time.time)
+        self.member_key_rotation = MemberKeyRotation(core.identity_keeper, fsm, core.proposer, channel, clock.now_s)
         self.renewal = Renewal(core.identity_keeper, fsm, channel)
         self.token_key_rotation = TokenKeyRotation(
             fsm,
@@ -33,7 +32,7 @@ class KeyParts:
         self.mount_passwords = MountPasswordSealer(
             fsm, core.proposer, leads=lambda: core.raft.is_leader, seal=member_keys.seal
         )
-        self.data_keys = DataKeys(lambda: fsm.state, member_keys, time.time)
+        self.data_keys = DataKeys(lambda: fsm.state, member_keys, clock.now_s)
         self.secret_values = SecretValues(self.data_keys)
         self.logins = ClusterLogins(lambda: fsm.state, self.secret_values.open, config.credential_helpers)
         self.secrets = SecretReader(fsm, self.secret_values)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Iterator
 
 import trio
 
+from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import live_id
@@ -45,7 +45,7 @@ def plan(
         if cause or (link.delivered is not None and not link.problem):
             problem = _describe(group, link.node_id, cause) if cause else None
             yield from match_alert(
-                state, _KIND, live_id(group.volumes[0], link.node_id), problem, time.time(), refresh=refresh
+                state, _KIND, live_id(group.volumes[0], link.node_id), problem, clock.now_s(), refresh=refresh
             )
 
 

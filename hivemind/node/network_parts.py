@@ -8,7 +8,9 @@ from functools import partial
 from consensus.commands import TaskReport
 from consensus.model.network import OverlayMode
 from consensus.replica.state_machine import StateMachine
+from hivemind.cluster.broken_connections import BrokenConnections
 from hivemind.cluster.dead_nodes import DeadNodes
+from hivemind.cluster.lost_machines import LostMachines
 from hivemind.cluster.silent_nodes import SilentNodes
 from hivemind.cluster.traffic_replica import TrafficReplica
 from hivemind.node.container_network import ContainerNetwork, ProbeTargets
@@ -27,12 +29,14 @@ from runtime.network.dns.upstream import Upstream
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.nft.compiler import local_overlay
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.nft.resets import reset_connections
 from runtime.network.overlay import keys, rule_store
 from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.kernel import HostKernel
 from runtime.network.overlay.plan import BRIDGE
 from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.reporter import overlay_reporter
+from runtime.network.pings import ping
 from runtime.network.port_reporter import PortReporter, ports_in_use
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.ports import addresses_of
@@ -55,8 +59,11 @@ class NetworkParts:
         *,
         unreported: Callable[[], Mapping[str, TaskReport]],
         members_changed: Callable[[], Awaitable[None]],
+        ping_daemon: Callable[[str], Awaitable[object]],
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
+        self._machines = machines = LostMachines(fsm, node_id, ping)
+        self._broken_connections = BrokenConnections(fsm, machines, reset_connections)
         self.traffic = traffic = TrafficReplica(
             fsm,
             node_id,
@@ -65,6 +72,7 @@ class NetworkParts:
             silent=SilentNodes(
                 fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s
             ),
+            find_serving=machines.find_serving,
             caught_up=caught_up,
             alone_after_s=config.offline_start_after_s,
         )
@@ -94,7 +102,7 @@ class NetworkParts:
         self.resolver = resolver = _resolver(traffic, dead, packet_rules)
         names = NameService(resolver, _standby_keeper(core, traffic, dead), caught_up)
         targets = ProbeTargets(fsm, membership)
-        prober = Prober(targets.must_answer, containers_of=targets.containers_of)
+        prober = Prober(targets.must_answer, containers_of=targets.containers_of, ping=ping_daemon)
         self.overlay = overlay = _overlay(core, names, prober)
         self.container_network = (
             None
@@ -117,7 +125,13 @@ class NetworkParts:
         return [Part("traffic-replica", self.traffic.run), *overlay]
 
     def list_parts(self) -> list[Part]:
-        return [Part("published-ports", self.mesh.run), Part("port-reports", self.port_reporter.run)]
+        parts = [Part("published-ports", self.mesh.run), Part("port-reports", self.port_reporter.run)]
+        if self.overlay is not None:
+            parts += [
+                Part("lost-machines", self._machines.run),
+                Part("connection-resets", self._broken_connections.run),
+            ]
+        return parts
 
 
 def _resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:

@@ -10,9 +10,9 @@ Nothing runs yet: `Daemon` (daemon.py) starts and stops the parts.
 
 from __future__ import annotations
 
-import time
 from functools import partial
 
+from consensus import clock
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
@@ -75,6 +75,7 @@ class Parts:
             caught_up,
             unreported=lambda: self.containers.agent.unreported,
             members_changed=cluster.members.changed,
+            ping_daemon=cluster.ping,
         )
         self.certificates = CertificateParts(core, keys.data_keys, keys.member_keys, secrets)
         self.images: ImageParts = ImageParts(
@@ -100,9 +101,9 @@ class Parts:
             agent_config=agent_config,
         )
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
-        keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
+        keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
-        self._reboots = RebootKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, time.time)
+        self._reboots = RebootKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
         self._machine = Machine(
             core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
         )
@@ -136,7 +137,7 @@ class Parts:
             LeaderRaft(core.raft),
             resolve=deps.resolve_image,
             scan=self.images.scans.scan,
-            wall_s=time.time,
+            wall_s=clock.now_s,
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         self.api = ApiServer(

@@ -25,7 +25,7 @@ from hivemind.config import DaemonConfig, redacted, unknown_variables
 from hivemind.exception_groups import first_error
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.errors import StartupError
-from hivemind.lifecycle.first_steps import StartAsLearner
+from hivemind.lifecycle.first_steps import StartAsLearner, StartFromBackup
 from hivemind.lifecycle.obtain import obtain_identity
 from hivemind.node import engine_memory, facts, heap, signals
 from hivemind.node.assembly import make_core
@@ -33,6 +33,7 @@ from hivemind.node.daemon import Daemon
 from hivemind.node.data_dir import place_pool, refuse_foreign_files
 from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.lockfile import AlreadyRunning, locked
+from hivemind.node.predecessors import end_predecessors
 from hivemind.observability import logs
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.own_address import LOOPBACK, await_network
@@ -140,6 +141,9 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
             # If an earlier daemon had the overlay, its standby would answer from old records for good.
             await end_standby(socket_path(), owner=name_owner(identity.cluster_id, identity.node_id))
         steps = first_steps.load(config.data_dir)
+        if steps is not None:
+            previous = steps.previous if isinstance(steps, StartFromBackup) else ""
+            await end_predecessors(config.data_dir, identity.cluster_id, identity.node_id, previous)
         core = make_core(
             config,
             identity,

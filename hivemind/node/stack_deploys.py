@@ -7,7 +7,6 @@ another address, or ask for client certificates.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -19,6 +18,8 @@ from api.auth.access import SEE_ENV
 from api.auth.run_identity import TAKE_OVER, identify_run
 from api.http.errors import AuthenticationFailed, PermissionDenied
 from api.resources.names import get_read_need
+from consensus import clock
+from consensus.log.features import OBSERVED_SYNC
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
@@ -51,7 +52,7 @@ class StackDeploys:
     def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None:
         """Raise StepFailed unless the stack's owner may still deploy it, and read the secrets that it names."""
         try:
-            identity = identify_run(self._fsm.state, _make_claims(pipeline, run), time.time())
+            identity = identify_run(self._fsm.state, _make_claims(pipeline, run), clock.now_s())
             identity.authorise_in(SEE_ENV, pipeline.namespace)
             if pipeline.spec.secrets:
                 identity.authorise_in(get_read_need("secrets"), pipeline.namespace)
@@ -85,7 +86,9 @@ class StackDeploys:
                     token=run_tokens.issue(_make_claims(pipeline, run), self.key),
                 )
                 progress.hide([order.token])
-                code, reason = await run_order(COMMAND, order, listener, self._to_api, progress)
+                code, reason, paths = await run_order(COMMAND, order, listener, self._to_api, progress)
+            if {*paths} != {*pipeline.read_paths} and self._fsm.state.feature_level >= OBSERVED_SYNC:
+                await progress.watch(paths, is_whole=code == 0)
             if code == 0:
                 return
             if code != TRY_AGAIN or tries == _MOST_TRIES:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import operator
-import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import structlog
 import trio
 
+from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import is_pooled, live_id
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes
@@ -50,9 +50,16 @@ def describe_space(
         named += f" and {len(users) - _USERS_NAMED} more"
     # Without a quota the file system reports the whole disk. Quotas are rounded up to whole blocks.
     if volume.size_bytes is not None and abs(disk.total - volume.size_bytes) < 1 << 20:
-        where, step = "within its size limit", "delete files in it, or restore a backup into a larger volume"
+        update = f"hivemind volume update {in_command(volume.name, volume.namespace)}"
+        where = "within its size limit"
+        step = f"raise the limit with `{update} --size SIZE`"
+        if not pooled:
+            step = f"move it into the storage pool with `{update} --pooled`, and then {step}"
     elif pooled:
-        where, step = "in the storage pool", "delete files or snapshots, free or enlarge its disk, or move the volume"
+        where, step = (
+            "in the storage pool",
+            "delete snapshots or kept copies, free or enlarge its disk, or move the volume",
+        )
     elif volume.is_remote:
         where, step = "on its server", "delete files in it, or give it more space on the server"
     else:
@@ -83,7 +90,7 @@ def plan(
             copy = find_live_copy(state, name, node_id)
             pooled = copy is not None and is_pooled(copy.engine_name)
             problem = describe_space(volume, node_id, users, disk, raised=alert is not None, pooled=pooled)
-        return match_alert(state, _KIND, subject, problem, time.time(), refresh=refresh)
+        return match_alert(state, _KIND, subject, problem, clock.now_s(), refresh=refresh)
 
     return collect("volume", sorted(disks), plan_volume)
 

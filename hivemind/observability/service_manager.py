@@ -47,6 +47,13 @@ async def is_machine_stopping() -> bool:
     return await _ask("is-system-running") == "stopping"
 
 
+async def is_stopping_for_good() -> bool:
+    """Ask systemd whether no further daemon follows: after `systemctl stop` or at a shutdown, but not in a restart."""
+    # The columns are the job's number, its unit, its type and its state.
+    job = (await _ask("list-jobs", "--no-legend", "--full", "hivemind.service")).split()
+    return job[2:3] == ["stop"] or await is_machine_stopping()
+
+
 async def is_main_process() -> bool:
     """Ask systemd whether this process is its service `hivemind`. Any child of a service inherits NOTIFY_SOCKET."""
     return await _ask("show", "--property", "MainPID", "--value", "hivemind.service") == str(os.getpid())

@@ -30,7 +30,9 @@ held_stops.py       leaves stopped apps their replicas until their dependents ha
 rolling.py          replaces outdated replicas
 jobs.py             starts runs by schedule, and forgets old ones
 runs.py             starts the attempts of a run, and ends it
-backups.py          starts backups by schedule
+backups.py          starts backups by schedule; verifications.py: has them read back
+rewinding.py        brings back the schedules that have run ahead with a wrong clock
+undo_copies.py      ends the copies that were kept to undo a restore
 pipelines.py        gives the runs of pipelines to nodes, and ends them
 pipeline_schedules.py  begins those that are due by a schedule
 previews.py         starts and ends the previews of pull requests

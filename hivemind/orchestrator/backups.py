@@ -31,14 +31,14 @@ def retry_at_s(schedule: BackupSchedule) -> float:
 def due_s(schedule: BackupSchedule) -> float:
     """When the schedule next needs a command, in Unix seconds; infinity for never."""
     if schedule.running is not None:
-        return _deadline_s(schedule, schedule.running)
+        return compute_deadline_s(schedule, schedule.running)
     if schedule.spec.suspended:
         return _NEVER
     spec = schedule.spec
     return min(retry_at_s(schedule), next_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s))
 
 
-def _deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
+def compute_deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
     return run.started_at_s + schedule.spec.timeout_s + REPORT_S
 
 
@@ -79,15 +79,19 @@ class BackupWatch:
         return commands
 
 
-def _ended(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> EndBackup | None:
+def explain_loss(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> str:
+    """Return why no result of a backup or a verification will come; "" while one may."""
     node = state.nodes.get(run.node_id)
     if node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT):
-        error = f"node {run.node_id} was lost meanwhile"
-    elif wall_s >= _deadline_s(schedule, run):
-        error = f"it was not done within {schedule.spec.timeout}, and node {run.node_id} does not say why"
-    else:
-        return None
-    return EndBackup(name=schedule.name, number=run.number, error=error)
+        return f"node {run.node_id} was lost meanwhile"
+    if wall_s >= compute_deadline_s(schedule, run):
+        return f"it was not done within {schedule.spec.timeout}, and node {run.node_id} does not say why"
+    return ""
+
+
+def _ended(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> EndBackup | None:
+    error = explain_loss(state, schedule, run, wall_s)
+    return EndBackup(name=schedule.name, number=run.number, error=error) if error else None
 
 
 def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup | None:

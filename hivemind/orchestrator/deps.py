@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from consensus import clock
 from consensus.model.task import Task
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -41,4 +41,4 @@ class Deps:
     ping: Ping
     cpu_times: CpuTimes
     last_lines: LastLines
-    wall_s: Callable[[], float] = time.time
+    wall_s: Callable[[], float] = clock.now_s

@@ -1,12 +1,12 @@
 """Chooses the nodes of global apps, which have one replica on each node that fits.
 
 A node in maintenance or with a NoSchedule taint keeps its replica, but gets no new one. A node loses its replica if it
-drains, has a NoExecute taint or no longer matches the node affinity, or if it is lost and the app does not wait for it.
+drains, has a NoExecute taint or no longer matches the node affinity, or if it is lost and no longer awaited.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from consensus.commands import PlaceGlobalApp
 from consensus.model.affinity import Term, affinity_labels, parse_affinity
@@ -42,7 +42,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         # A guess at the meaning of the text could place a replica where it must not run.
         return []
     current = frozenset(app.places.values())
-    waits = spec.keep_lost or paused
+    awaited = current if spec.keep_lost or paused else {task.node_id for task in state.list_app_tasks(app.name)}
     return sorted(
         node.id
         for node in state.nodes.values()
@@ -51,7 +51,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         # A new policy stops no replica. Its successor waits, and says why.
         and (may_run_on(state, app.name, spec, node) or (node.id in current and not state.is_isolated(spec.namespace)))
         and (not app.confined or is_open_to_roles(node, spec.namespace))
-        and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, waits=waits))))
+        and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, awaited))))
     )
 
 
@@ -89,5 +89,5 @@ def _may_begin(node: Node, spec: AppSpec) -> bool:
     return node.schedulable and not intolerable(node.taints, spec.tolerations, ("NoSchedule",))
 
 
-def _is_waited_for(node: Node, *, waits: bool) -> bool:
-    return waits and node.status is NodeStatus.LOST
+def _is_waited_for(node: Node, awaited: Container[str | None]) -> bool:
+    return node.id in awaited and node.status is NodeStatus.LOST

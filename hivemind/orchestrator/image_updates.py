@@ -23,6 +23,7 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from consensus.store.tables import list_keys
 from hivemind.orchestrator.agenda import Agenda
 from hivemind.orchestrator.alerts import Problem, match_alert
 from hivemind.orchestrator.leading import while_leading
@@ -88,7 +89,11 @@ class ImageWatcher:
             return
         app, check = state.apps[name], state.image_checks[name]
         if is_due(app, check, self._wall_s()):
-            await self._try(await self._look_up(state, app))
+            found = await self._look_up(state, app)
+            # Before any of them is rolled out, so that a migration and its app get their new images together.
+            for other in _list_companions(state, app) if _is_news(found, check) else ():
+                await self._try(await self._look_up(self._fsm.state, other))
+            await self._try(found)
         elif due := list_due_images(state, app):
             await self._scan_all(due, app.spec.namespace)
             attempt = await self._try(DeployNewImages(name))
@@ -168,6 +173,22 @@ class ImageAgenda:
             has_work = is_due(app, check, wall_s) or list_due_images(state, app)
             due_s = -math.inf if has_work else (check.checked_at_s or 0.0) + _find_pause_s(app, check)
         self._due.note(name, -math.inf if plan_alerts(state, name, wall_s) else due_s)
+
+
+def _is_news(found: RecordImageCheck, before: ImageCheck) -> bool:
+    return not {new.found.digest for new in found.images} <= {new.found.digest for new in before.images}
+
+
+def _list_companions(state: State, app: App) -> list[App]:
+    """Return the other watched apps of the namespace that share a tag with `app`, or a direct dependency on it."""
+    tags, needed = {image for image, _ in list_watched(state, app.spec)}, {each.app for each in app.spec.depends_on}
+
+    def is_companion(other: App) -> bool:
+        shares_tag = any(image in tags for image, _ in list_watched(state, other.spec))
+        return shares_tag or other.name in needed or any(each.app == app.name for each in other.spec.depends_on)
+
+    others = (state.apps[key] for key in sorted(list_keys(state, "apps", app.spec.namespace)) if key != app.name)
+    return [each for each in others if each.spec.image_updates is not None and not each.rollout and is_companion(each)]
 
 
 def is_due(app: App, check: ImageCheck, wall_s: float) -> bool:

@@ -21,7 +21,7 @@ def plan(state: State, evidence: Mapping[str, Evidence], config: OrchestratorCon
     changes = []
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         observed = evidence.get(node.id)
-        change = None if observed is None else _new_status(node, observed, config)
+        change = None if observed is None else _new_status(state, node, observed, config)
         if change is not None:
             status, message = change
             changes.append(
@@ -32,7 +32,15 @@ def plan(state: State, evidence: Mapping[str, Evidence], config: OrchestratorCon
     return changes
 
 
-def _new_status(node: Node, observed: Evidence, config: OrchestratorConfig) -> tuple[NodeStatus, str] | None:
+def _find_restart_grace_s(state: State, node: Node, config: OrchestratorConfig) -> float:
+    """Return how long a daemon may take to come back. A writer whose lease has ended must not wait behind its fence."""
+    written = (group for group in state.volume_groups.values() if group.writer == node.id and group.fence == "armed")
+    return min((config.restart_grace_s, *(group.lease_s for group in written)))
+
+
+def _new_status(
+    state: State, node: Node, observed: Evidence, config: OrchestratorConfig
+) -> tuple[NodeStatus, str] | None:
     match node.status:
         case NodeStatus.READY:
             return _status_after_ready(node, observed, config)
@@ -41,8 +49,9 @@ def _new_status(node: Node, observed: Evidence, config: OrchestratorConfig) -> t
                 return NodeStatus.READY, ""
             if _announced_leave(node, observed):
                 return NodeStatus.LEFT, "left"
-            if observed.in_status_s >= config.restart_grace_s and _silent(observed, config):
-                return NodeStatus.LOST, f"did not come back within {config.restart_grace_s:g} s of its restart"
+            grace_s = _find_restart_grace_s(state, node, config)
+            if observed.in_status_s >= grace_s and _silent(observed, config):
+                return NodeStatus.LOST, f"did not come back within {grace_s:g} s of its restart"
         case NodeStatus.LOST:
             if is_back(node, observed.view) and observed.answers:
                 return NodeStatus.READY, ""

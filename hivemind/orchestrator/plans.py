@@ -6,6 +6,7 @@ own record of what it has seen, and no stage changes another's: see `ChangedName
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable, Collection, Sequence, Set
 from functools import partial
 from typing import TypeVar
@@ -14,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.commands import AnyCommand
-from consensus.model.node import ConditionKind, HostPort, Node, Taint
+from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.wait import AwaitsApps
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
@@ -38,6 +39,7 @@ from hivemind.orchestrator import (
     rolling,
     rollout,
     runs,
+    undo_copies,
     unisolated,
 )
 from hivemind.orchestrator.agenda import Agenda
@@ -51,8 +53,10 @@ from hivemind.orchestrator.held_stops import HeldStops
 from hivemind.orchestrator.new_versions import DataWatch
 from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pipeline_schedules import PipelineSchedules
+from hivemind.orchestrator.rewinding import Rewinding
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.verifications import VerificationWatch
 from runtime.supervision.containment import contained, leave_out_failing
 
 INF = float("inf")
@@ -109,9 +113,13 @@ class Plans:
         self.autoscaling = Autoscaling()
         self._balance = BalanceWatch()
         self._backups_due = BackupWatch()
+        self._verifications = VerificationWatch()
+        self._rewinding = Rewinding()
         self._rollouts_due_at_s = INF
         self._pipelines_due_at_s = INF
         self._previews_due_at_s = INF
+        self._undo_due_at_s = INF
+        self._undo_judged_by: tuple[object, ...] = ()
         self._schedules = PipelineSchedules()
         self._evacuation_due_at_s = INF
         self._alerts_refreshed_s = self._alerts_rechecked_s = -INF
@@ -147,9 +155,11 @@ class Plans:
             self._new_versions,
             self._followers,
             self._rollouts,
+            self._rewind,
             self._jobs,
             self._runs,
             self._backups,
+            self._undo_copies,
             self._pipelines,
             self._previews,
             self._failure_alerts,
@@ -166,10 +176,12 @@ class Plans:
         return min(
             self._agenda.next_s,
             self._backups_due.due_at_s,
+            self._verifications.due_at_s,
             self._rollouts_due_at_s,
             self._pipelines_due_at_s,
             self._schedules.due_at_s,
             self._previews_due_at_s,
+            self._undo_due_at_s,
             self._evacuation_due_at_s,
             self._data.due_at_s,
             self._held_global_apps.due_at_s,
@@ -256,6 +268,9 @@ class Plans:
 
         return Job("rollouts", _size(state, state.changing_apps), make)
 
+    def _rewind(self, state: State, now_s: float, wall_s: float) -> Job | None:
+        return _decided("schedules", self._rewinding.plan(state, wall_s))
+
     def _jobs(self, state: State, now_s: float, wall_s: float) -> Job | None:
         changed = self._take_changed(JOBS, state).union(self._agenda.due(wall_s))
         names = frozenset(name for name in changed if name in state.jobs)
@@ -273,7 +288,16 @@ class Plans:
         return _plan_each(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))
 
     def _backups(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        return _decided("backups", self._backups_due.plan(state, wall_s))
+        return _decided("backups", [*self._backups_due.plan(state, wall_s), *self._verifications.plan(state, wall_s)])
+
+    def _undo_copies(self, state: State, now_s: float, wall_s: float) -> Job | None:
+        basis = state.kept_copies, state.live_copies, state.nodes, state.alerts, state.settings
+        is_same = bool(self._undo_judged_by) and all(map(operator.is_, basis, self._undo_judged_by))
+        if is_same and wall_s < self._undo_due_at_s:
+            return None
+        commands, self._undo_due_at_s = undo_copies.plan(state, wall_s)
+        self._undo_judged_by = () if commands else basis
+        return _decided("undo copies", commands)
 
     def _pipelines(self, state: State, now_s: float, wall_s: float) -> Job | None:
         scheduled = self._schedules.plan(state, wall_s)
@@ -384,13 +408,14 @@ def _is_global(state: State, name: str) -> bool:
     return app is not None and app.spec.is_global
 
 
-_Repulsion = tuple[bool, bool, list[Taint], tuple[HostPort, ...], dict[str, bool], str | None]
-_NO_REPULSION: _Repulsion = (False, False, [], (), {}, None)
+_Repulsion = tuple[bool, bool, list[Taint], tuple[HostPort, ...], dict[str, bool], str | None, bool]
+_NO_REPULSION: _Repulsion = (False, False, [], (), {}, None, False)
 
 
 def _repulsion(node: Node) -> _Repulsion:
     """Everything that may make tasks leave a node."""
-    return node.draining, node.evacuated, node.taints, node.taken_ports, node.host_paths, node.tenant
+    is_lost = node.status is NodeStatus.LOST
+    return node.draining, node.evacuated, node.taints, node.taken_ports, node.host_paths, node.tenant, is_lost
 
 
 def _size(state: State, apps: Collection[str]) -> int:

@@ -8,6 +8,7 @@ from consensus.apply.slots import usefulness
 from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.task import Task
+from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import limits_of
@@ -53,8 +54,9 @@ def _still_stopping(state: State, app: App) -> frozenset[int]:
 
 
 def _duplicates(state: State, tasks: list[Task], revision: int) -> list[Task]:
-    """All tasks of a slot but the best up-to-date one and the best outdated one."""
-    duplicates = []
+    """All tasks of a slot but the best up-to-date one and the best outdated one. Those on lost nodes are left to
+    `rescheduling`."""
+    duplicates, tasks = [], [task for task in tasks if not is_on_lost_node(state, task)]
     for fitting in (True, False):
         alike = [task for task in tasks if fits(state, task, revision) is fitting]
         if alike:

@@ -123,6 +123,10 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         end_s = certificate.not_valid_after_utc.timestamp()
         return now_s >= start_s + (end_s - start_s) * 2 / 3
 
+    def is_early(self, now_s: float) -> bool:
+        """Whether the certificate is not valid yet."""
+        return now_s < self.certificate.not_valid_before_utc.timestamp()
+
     def expired(self, now_s: float) -> bool:
         """Whether the certificate has expired. The node must then join again with a token."""
         return now_s > self.certificate.not_valid_after_utc.timestamp()

@@ -13,7 +13,7 @@ from nacl.exceptions import CryptoError
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.versions import version_id
-from consensus.model.volume import Volume
+from consensus.model.volume import FOLDER_IMAGES, Volume
 from consensus.queries import sealed
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
@@ -35,7 +35,9 @@ def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[L
         version = image.current
         if version is not None and not any(holder in remaining for holder in version.holders):
             what = f"image {image.name} in namespace {image.namespace}"
-            if version.made_from:
+            if image.name.startswith(FOLDER_IMAGES):
+                yield Lack(what, "hivemind stack deploy    # in the project's folder")
+            elif version.made_from:
                 build = _command("image build -t", image.name, "FOLDER", namespace=image.namespace)
                 yield Lack(what, f"{build}    # for a stack: hivemind stack deploy")
             else:

@@ -11,13 +11,17 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.raft import StorageError, offline
 from consensus.raft.record import REGULAR, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
 from consensus.replica.failed_entry import FailedEntry
 from consensus.replica.state_machine import StateMachine
+from hivemind.credentials.renewal import sign_again
+from hivemind.peer.identity import Identity
 from hivemind.recovery.lacks import Lack, list_lost_with_nodes
+from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 PROBLEMS = (StorageError, OSError, ValueError)
 
@@ -76,6 +80,20 @@ def recover(data_dir: Path) -> Description:
     replay(find_raft_dir(data_dir))
     offline.make_sole_voter(find_raft_dir(data_dir))
     return describe(data_dir)
+
+
+def renew_certificate(data_dir: Path, now_s: float) -> Identity:
+    """Give the node a new certificate, and return its identity. `now_s` is Unix time. Raises PROBLEMS."""
+    cluster = replay(find_raft_dir(data_dir)).state.cluster
+    if cluster is None:
+        raise ValueError(f"the log in {data_dir} has no cluster yet: start the daemon with --join and --token")
+    try:
+        identity = Identity.load(data_dir)
+        identity = replace(identity, certificate_pem=sign_again(identity, cluster, now_s))
+    except (IdentityBroken, IdentityMissing, CertificateInvalid) as error:
+        raise ValueError(str(error)) from error
+    identity.save(data_dir)
+    return identity
 
 
 def find_raft_dir(data_dir: Path) -> Path:

@@ -92,10 +92,10 @@ def restore(
     state = image.state
     image = restore_image(image, cluster, admin=admin, time_s=time.time())
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if first_steps.load(data_dir) == StartFromBackup():
+    if isinstance(first_steps.load(data_dir), StartFromBackup):
         # An earlier restore was interrupted, such as by a full disk: a whole one has an identity.
         shutil.rmtree(data_dir / "raft", ignore_errors=True)
-    first_steps.save(data_dir, StartFromBackup())
+    first_steps.save(data_dir, StartFromBackup(before.id))
     offline.begin(
         data_dir / "raft", node_id, snapshot.encode(image), index=backup.header.index + 1, term=backup.header.term + 1
     )

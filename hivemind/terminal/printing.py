@@ -48,7 +48,12 @@ def show(
     elif isinstance(data, list):
         _print_table(data, columns or {}, headers, wide)
     else:
-        _print_details(data)
+        # The answer to any change may have warnings. An object that is read has its own as a field.
+        _print_details(
+            print_warnings(output, dict(data))
+            if isinstance(data, dict) and "message" in data and "status" not in data
+            else data
+        )
 
 
 def _print_chosen(output: str, data: Any, headers: bool) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -11,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from api.interfaces.upgrade import NodeUpgradeStatus, Upgrade, UpgradeStatus
+from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import name_nodes
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, LONGEST_SWAP_S, Swap, SwapRequest, SwapState
@@ -44,7 +44,7 @@ def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrad
         else each
         for each in upgrade.nodes
     ]
-    return replace(upgrade, status=status, message=message, finished_at=format_utc(time.time()), nodes=nodes)
+    return replace(upgrade, status=status, message=message, finished_at=format_utc(clock.now_s()), nodes=nodes)
 
 
 def conclude_upgrade(upgrade: Upgrade) -> Upgrade:

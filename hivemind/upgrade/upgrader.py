@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import secrets
-import time
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from pathlib import Path
@@ -25,6 +24,7 @@ from api.interfaces.upgrade import (
     UpgradeRequest,
     UpgradeStatus,
 )
+from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.log.errors import Unavailable
 from consensus.raft import RaftNode
@@ -134,7 +134,7 @@ class Upgrader:
             source=own,
             version=program.version,
             digest=program.digest,
-            started_at=format_utc(time.time()),
+            started_at=format_utc(clock.now_s()),
             warnings=list(plan.list_warnings(survey, nodes)),
             nodes=nodes,
         )

@@ -94,6 +94,8 @@ def test_late_answers_leave_the_user_alone(open_page: Any) -> None:
     page.get_by_role("button", name="Scale").click()
     page.get_by_role("spinbutton", name="Replicas").fill("999999")
     page.get_by_role("dialog").get_by_role("button", name="Scale").click()
+    # The answer comes between the key and the event that tells the page of it.
+    page.evaluate("document.addEventListener('close', (event) => event.stopPropagation(), true)")
     page.keyboard.press("Escape")
     held.let_go(page)
     expect(page.locator(".notes")).to_contain_text("<= 100000")

@@ -66,8 +66,16 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     expect(page.get_by_text("no container")).to_be_visible()
     page.get_by_role("row", name="files").get_by_role("button", name="Restore").click()
     expect(page.get_by_role("dialog").get_by_label("Backup")).to_contain_text("latest")
+    expect(page.get_by_role("dialog")).to_contain_text("loses all that was written since")
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
     expect(page.get_by_text("files restored")).to_be_visible()
+    act(page, "Undo")
+    expect(page.get_by_text("files has its earlier data again")).to_be_visible()
+    page.get_by_role("button", name="Verify").click()
+    with cluster.client(1) as client:
+        wait_until(lambda: client.get("/api/backup-schedules/files").json()["data"]["verification"] == "succeeded", 30)
+        (kept,) = client.get("/api/kept-copies").json()["data"]["kept_copies"]
+        client.delete(f"/api/kept-copies/{kept['id']}").raise_for_status()
 
 
 def test_a_dump_is_scheduled_and_downloaded(open_page: Any, cluster: Any, tmp_path: Any) -> None:

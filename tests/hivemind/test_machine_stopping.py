@@ -29,3 +29,13 @@ def test_a_handover_extends_the_time_to_stop(tmp_path, monkeypatch):
         manager.bind("notify")
         service_manager.delay_stop("moving", 150.0)
         assert manager.recv(200).split() == [b"STOPPING=1", b"STATUS=moving", b"EXTEND_TIMEOUT_USEC=150000000"]
+
+
+@pytest.mark.parametrize(("job", "expected"), [("stop", True), ("restart", False)])
+async def test_a_daemon_follows_only_a_restart(tmp_path, monkeypatch, job, expected):
+    script = f'#!/bin/sh\n[ "$1" = list-jobs ] && echo "412 hivemind.service {job} running" || echo running\n'
+    (tmp_path / "systemctl").write_text(script)
+    (tmp_path / "systemctl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    assert await service_manager.is_stopping_for_good() is expected

@@ -13,9 +13,9 @@ _NAME, _FILE = ("-p", "--project-name"), ("-f", "--file")
 _OF_PROJECT = (*_NAME, *_FILE, "--env-file", "--profile")
 """Flags before the command, each with a value."""
 _NEEDLESS = ("--remove-orphans", "--wait", "--quiet-pull", "--no-color", "--no-log-prefix", "--no-recreate", "-y")
-_NEEDLESS_VALUES = ("-t", "--timeout", "--rmi", "--pull", "--wait-timeout")
+_NEEDLESS_VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout")
 """Flags for what happens anyway, or never: containers have a grace period of their own."""
-_VALUES = (*_NEEDLESS_VALUES, "--format", "--filter", "--status", "--scale")
+_VALUES = (*_NEEDLESS_VALUES, "--format", "--filter", "--status", "--scale", "--pull")
 _EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
 _SAME = {
     "images": "image ls",
@@ -59,6 +59,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
         case "up" | "config" | "convert":
             others = [part for flag, value in project if flag not in _NAME for part in (flag, value)]
             chosen = [part for service in services for part in ("--only", service)]
+            flags += ["--prune"] if verb == "up" and "--remove-orphans" in given else []
             return Meaning(["stack", "deploy" if verb == "up" else "config", *names[:1], *others, *flags, *chosen])
         case "down":
             return Meaning(["stack", "rm", stack, *flags], may_lack=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any
@@ -10,17 +11,66 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
-from hivemind.client import Client
+from hivemind.client import ApiError, Client
+from hivemind.client._async.requests import AsyncRequests
+from hivemind.client.address import path_part
 from hivemind.deploying.waits.polling import look_until
 from hivemind.terminal.progress import show_bar
 from hivemind.terminal.remarks import Exit
 
+App = tuple[str, str]
+"""A namespace and a name."""
 
-def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None:
-    """Return when no container is left, and the node writes no volume with copies.
+
+async def count_moving(client: AsyncRequests, node_id: str) -> Counter[App]:
+    """Return the apps that answer on the node, each with the number of its replicas that answer on any node."""
+    try:
+        there = {app for app, _ in await _list_answering(client, node_id=node_id)}
+        return Counter([app for app in sorted(there) for _ in await _list_answering(client, app)])
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return Counter()  # A key may have the permissions for nodes, and none for apps.
+
+
+async def _list_answering(client: AsyncRequests, app: App | None = None, **filters: str) -> list[tuple[App, str]]:
+    if app is not None:
+        filters |= {"namespace": app[0], "app": app[1]}
+    rows = (await client.get("/containers", status="running", limit=1000, **filters))["containers"]
+    return [
+        ((row["namespace"], row["app"]), row["id"])
+        for row in rows
+        if not row.get("retired") and row["health"]["status"] not in ("starting", "unhealthy")
+    ]
+
+
+async def _wait_for_apps(client: Client, moved: Counter[App], timeout_s: float) -> list[App]:
+    """Return the apps that have fewer answering replicas than before the drain, once there are none or time is up."""
+    waiting = dict(moved)
+
+    async def look() -> bool:
+        for app, count in list(waiting.items()):
+            try:
+                wanted = (await client.get(f"/apps/{path_part(app[1])}", namespace=app[0]))["replicas"]
+            except ApiError as error:
+                if error.status != 404:
+                    raise
+                wanted = 0
+            if len(await _list_answering(client, app)) >= min(count, wanted):
+                del waiting[app]
+        return not waiting
+
+    if not await look():
+        await look_until(look, timeout_s)
+    return list(waiting)
+
+
+def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: Counter[App]) -> None:
+    """Return when no container is left, the node writes no volume with copies, and the apps in `moved` answer.
 
     Exits 1 after `timeout_s`, if the drain is cancelled, or as soon as all others stay because of their volumes.
     """
+    end_s = time.monotonic() + timeout_s
     with show_bar(f"{node_id}: draining") as progress:
         reported: set[str] = set()
 
@@ -39,6 +89,11 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float) -> None
         click.echo(f"hivemind: {_count_remaining(last['remaining'])} left on {node_id}", err=True)
         for container in last["remaining"]:
             click.echo(f"  {container['id']}: {container['message']}", err=True)
+        sys.exit(Exit.GENERAL)
+    if silent := session.run(lambda client: _wait_for_apps(client, moved, max(0.0, end_s - time.monotonic()))):
+        click.echo(f"hivemind: {node_id} is empty, but not all of its apps answer again", err=True)
+        for namespace, name in silent:
+            click.echo(f"  `hivemind app info {name} -n {namespace}` says why {name} does not", err=True)
         sys.exit(Exit.GENERAL)
 
 

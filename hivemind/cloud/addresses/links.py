@@ -7,6 +7,7 @@ move needs nothing from the node that has died, and packets that still reach the
 from __future__ import annotations
 
 import ipaddress
+import math
 import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -27,6 +28,8 @@ from runtime.peers.nodes import Service
 log = structlog.get_logger()
 REPORT = Service("address.report", str, NodeReport, 2.0)
 """Takes a floating address, which need not exist yet. The node first adds those that its kernel has lost."""
+LOOK_S = 5.0
+"""How soon an address is added again that a network manager has removed, as systemd-networkd does when it restarts."""
 
 
 class AddressLinks:
@@ -54,14 +57,16 @@ class AddressLinks:
         # After a reboot, the holder must answer even if the cluster has no leader.
         await self._update(is_current=False)
         await self._caught_up()
-        wanted = None
+        wanted, look_at_s = None, math.inf
         try:
             while True:
                 inputs = self._fsm.state.select("addresses", "nodes", "cloud_providers")
-                if wanted != (now := list_local_addresses(self._fsm.state, self._node_id)):
-                    wanted = now
+                now = list_local_addresses(self._fsm.state, self._node_id)
+                if wanted != now or trio.current_time() >= look_at_s:
+                    wanted, look_at_s = now, trio.current_time() + LOOK_S if now else math.inf
                     await self._update()
-                await self._fsm.wait_for_change(**inputs)
+                with trio.move_on_at(look_at_s):
+                    await self._fsm.wait_for_change(**inputs)
         finally:
             # The daemon of a node that leaves ends as soon as the state says so.
             if self._node_id not in self._fsm.state.nodes:

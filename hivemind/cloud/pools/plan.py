@@ -189,7 +189,7 @@ class _Pool:
         """The most machines that the pool may have, and why, in words."""
         row = self.row
         if row.monthly_cost_limit is not None and self.price:
-            affordable = int(row.monthly_cost_limit / (self.price * HOURS_A_MONTH) + 1e-9)
+            affordable = int(min(row.max, row.monthly_cost_limit / (self.price * HOURS_A_MONTH) + 1e-9))
             if affordable < row.max:
                 return affordable, f"monthly_cost_limit ({row.monthly_cost_limit:g}) allows {_machines(affordable)}"
         return row.max, f"max is {row.max}"

@@ -22,7 +22,7 @@ from hivemind.deploying.orders import Orders, make_deploy_command
 from hivemind.deploying.project import deploy_project
 from hivemind.deploying.project_files import read_project
 from hivemind.terminal.remarks import warn
-from runtime.pipelines.stack_order import StackOrder
+from runtime.pipelines.stack_order import READ, StackOrder
 
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
@@ -30,8 +30,17 @@ _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 
 def deploy_files(connection: Connection, order: StackOrder) -> None:
     """Deploy the stack, and wait until it is healthy. Raises click.ClickException, ClientError and OSError."""
-    checkout, config = Checkout(Path(order.checkout)), order.config
-    folder = checkout.root / config.locate(".")
+    checkout = Checkout(Path(order.checkout))
+    folder = checkout.root / order.config.locate(".")
+    try:
+        _deploy_folder(connection, order, checkout, folder)
+    finally:
+        for path in checkout.list_used(folder):
+            click.echo(READ + path)
+
+
+def _deploy_folder(connection: Connection, order: StackOrder, checkout: Checkout, folder: Path) -> None:
+    config = order.config
     checkout.require("path", folder)
     if not folder.is_dir():
         raise click.UsageError(f"path: the repository has no directory {config.path!r}")
@@ -102,7 +111,7 @@ def _deploy_project(
         check=checkout.check_project,
     )
     command = make_deploy_command(order.stack, order.config.files, order.config.profiles)
-    return deploy_project(connection, project, source, Orders(command))
+    return deploy_project(connection, project, source, Orders(command), prune=True)
 
 
 def _deploy_manifests(

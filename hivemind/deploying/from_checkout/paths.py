@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 import click
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import is_remote
@@ -20,9 +20,22 @@ LEADS_OUT = "leads out of the repository"
 
 
 class Checkout(Struct, frozen=True):
-    """The files of a repository. `root` is absolute, and has no links."""
+    """The files of a repository. `root` is absolute, and has no links.
+
+    Attributes:
+        used: the paths in it that were read or required, whether they exist or not, and where their links lead.
+    """
 
     root: Path
+    used: set[Path] = field(default_factory=set)
+
+    def list_used(self, folder: Path) -> list[str]:
+        """Return the used paths outside of `folder`, relative to the root."""
+        outside = (path for path in self.used if path.is_relative_to(self.root) and not path.is_relative_to(folder))
+        return sorted({str(path.relative_to(self.root)) if str(path).isprintable() else "." for path in outside})
+
+    def _use(self, path: Path | str) -> None:
+        self.used.update((Path(os.path.abspath(path)), Path(os.path.realpath(path))))
 
     def holds(self, path: Path | str) -> bool:
         """Return whether `path` is in the checkout when all links are followed. It need not exist."""
@@ -32,11 +45,13 @@ class Checkout(Struct, frozen=True):
         """Raise click.UsageError, which names the field `place`, if `path` is not in the checkout."""
         if not self.holds(path):
             raise click.UsageError(f"{place}: {LEADS_OUT}")
+        self._use(path)
 
     def read(self, path: Path) -> bytes:
         """Return the contents of a file. Raises OSError."""
         if not self.holds(path):
             raise PermissionError(errno.EACCES, LEADS_OUT, str(path))
+        self._use(path)
         return path.read_bytes()
 
     def check_project(self, project: Project, folder: Path) -> Project:

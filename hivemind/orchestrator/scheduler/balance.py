@@ -18,9 +18,9 @@ from msgspec import Struct
 
 from consensus.model.affinity import affinity_labels, parse_affinity
 from consensus.model.app import App
-from consensus.model.node import Node
+from consensus.model.node import Node, NodeStatus
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.task import Task
+from consensus.model.task import Health, Task
 from consensus.model.workload import intolerable
 from consensus.queries.endpoints import is_reached_at_own_nodes
 from consensus.queries.isolation_needs import needs_isolation
@@ -39,6 +39,7 @@ RETRY_AFTER_S = 600.0
 """How long an app stays as it is after one of its moves has failed."""
 FULLEST_NODES = 16
 """How many nodes, the fullest ones, are searched for a replica that could move to share the load."""
+_WITHOUT_DAEMON = (NodeStatus.LOST, NodeStatus.RESTARTING)
 _NONE: Map[str, None] = Map()
 
 
@@ -95,6 +96,10 @@ class Balancer:
     def next_relocation(self, apps: Iterable[str]) -> Relocation | None:
         """The next replica to move; None if the cluster is balanced. Only `apps` are checked for their spread."""
         if len(self._candidates) < 2 or not self._settled:
+            return None
+        # Without its daemon, a node may still pass requests on, to the replicas that it knew last.
+        away = (node for node in self._state.nodes.values() if node.status in _WITHOUT_DAEMON)
+        if any(node.status is NodeStatus.RESTARTING or not self._is_settled(node) for node in away):
             return None
         for name in sorted(apps):
             relocation = self._spread_better(name)
@@ -241,6 +246,9 @@ class Balancer:
             return False
         tasks = self._wanted(app)
         if app.name in state.app_volumes and any(list_anonymous_mounts(state, task) for task in tasks):
+            return False
+        # Nothing would tell when the successor of the only replica can take its requests.
+        if len(tasks) == 1 and tasks[0].status.health is Health.NONE:
             return False
         return len(tasks) == spec.replicas and all(
             task.serving and not state.is_outdated(task) and not self._failed_lately(task) for task in tasks

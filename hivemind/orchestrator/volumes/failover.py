@@ -2,25 +2,38 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
-from consensus.model.volume_group import Failover, Promotion, VolumeGroup
-from consensus.queries.copy_records import is_away
-from consensus.queries.volume_groups import explain_held_failover, merge_policies
+from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
+from consensus.queries.stranded import suggest_kept_copy
+from consensus.queries.volume_groups import explain_held_failover, explain_outage, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
 
 
 class Choice(Struct, frozen=True):
-    """The copy to promote, and its rounds by volume."""
+    """The copy to promote, and its rounds by volume. `promised_s`: as in `MirrorStatus`."""
 
     promotion: Promotion
     rounds: dict[str, str]
+    promised_s: float = -math.inf
+
+
+def select_complete(
+    group: VolumeGroup, answers: Mapping[str, Mapping[str, MirrorStatus]]
+) -> dict[str, dict[str, MirrorStatus]]:
+    """Return the rounds by volume of each mirror that has all of the group's volumes. `answers` has them by key."""
+    return {
+        node_id: {name: found[key] for name, key in group.keys.items()}
+        for node_id, found in answers.items()
+        if all(key in found for key in group.keys.values())
+    }
 
 
 def choose_copy(
@@ -43,11 +56,7 @@ def choose_copy(
     failover = group.failover
     assert failover is not None
     asked = [each for each in group.mirror_ids if failover.to in ("", each)]
-    complete = {
-        node_id: {name: answers[node_id][key] for name, key in group.keys.items()}
-        for node_id in asked
-        if node_id in answers and all(key in answers[node_id] for key in group.keys.values())
-    }
+    complete = {node_id: found for node_id, found in select_complete(group, answers).items() if node_id in asked}
     if not complete:
         lacks = (_explain_incomplete(group, each, answers.get(each)) for each in asked)
         return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
@@ -83,8 +92,15 @@ def _make_choice(
     group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus], leases: Leases, asked_s: float
 ) -> Choice:
     taken_s = asked_s - max(status.age_s for status in found.values())
+    promised_s = max(-math.inf if status.promised_s is None else status.promised_s for status in found.values())
     if group.fence == "armed":
-        alive_s, served_s = leases.compute_last_alive_s(group), leases.compute_end_s(group)
+        alive_s = max(leases.compute_last_alive_s(group), asked_s + promised_s - LEASE_S + RENEW_S)
+        served_s = max(leases.compute_end_s(group), asked_s + promised_s + RENEW_S)
+        # These times assume that the writer has served until this leader or that daemon began, even in a power cut.
+        is_of_epoch = all(status.epoch == group.epoch for status in found.values())
+        bound_s = group.lag_bounds.get(node_id, math.inf) if is_of_epoch else math.inf
+        alive_s = min(alive_s, taken_s + bound_s + group.long_lease_s * CLOCK_RATIO)
+        served_s = min(served_s, taken_s + bound_s + group.lease_s * CLOCK_RATIO)
     else:
         alive_s = served_s = asked_s
     promotion = Promotion(
@@ -94,7 +110,7 @@ def _make_choice(
         lag_s=round(max(0.0, alive_s - taken_s), 3),
         most_lost_s=round(max(0.0, served_s - taken_s), 3),
     )
-    return Choice(promotion, {name: status.round for name, status in found.items()})
+    return Choice(promotion, {name: status.round for name, status in found.items()}, promised_s)
 
 
 def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: Choice, max_loss_s: float) -> str:
@@ -108,9 +124,12 @@ def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choic
 def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> str:
     """Return the message of the alert about a failover that waits for a person."""
     name = merge_policies(state, group.volumes).volume
-    cause = "is down" if is_away(state, group.writer) else "does not find the data"
+    cause = explain_outage(state, group) or "does not find the data"
+    if failover.lacks_copy:
+        way = suggest_kept_copy(state, state.volumes[name]) or "see `hivemind help lost-data`"
+    else:
+        way = f"accept the loss of newer data with `hivemind volume promote {in_command(name, group.namespace)}`"
     return (
         f"node {group.writer}, which writes volume {short(name)}, {cause}, and no copy has taken over:"
-        f" {failover.problem}. Bring that machine back, or accept the loss of newer data with"
-        f" `hivemind volume promote {in_command(name, group.namespace)}`"
+        f" {failover.problem}. Bring that machine back, or {way}"
     )

@@ -146,8 +146,9 @@ class _Planner:
             self.plan.commands.append(ArrangeGroups(writer, replaced, tuple(plans)))
             return
         for group in before:
-            command, due_at_s = handovers.plan_begin(state, group, self._layout.make_hosts(group.volumes), self._wall_s)
-            self.plan.commands += [] if command is None else [command]
+            hosts = self._layout.make_hosts(group.volumes)
+            command, due_at_s = handovers.plan_begin(state, group, hosts, self._wall_s)
+            self.plan.commands += filter(None, (command, handovers.plan_room_note(state, group, hosts)))
             self.plan.due_at_s = min(self.plan.due_at_s, due_at_s)
 
     def _gather(self, volume: str) -> tuple[list[tuple[str, ...]], list[VolumeGroup]]:

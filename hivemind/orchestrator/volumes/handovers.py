@@ -1,4 +1,4 @@
-"""Begins the moves of groups for drains and into the pool, and gives up those that cannot end."""
+"""Begins the moves of groups for drains, for room and into the pool, and gives up those that cannot end."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import math
 from collections.abc import Iterator
 from itertools import chain, islice
 
-from consensus.commands import BeginHandover, CancelHandover, DelayHandover
+from consensus.commands import BeginHandover, CancelHandover, DelayHandover, NoteRoom
+from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import VolumeGroup
@@ -17,6 +18,7 @@ from consensus.queries.volume_groups import (
     find_policy,
     is_in_pool,
     list_group_tasks,
+    list_placed_users,
     list_task_groups,
     merge_policies,
 )
@@ -54,12 +56,32 @@ def plan_begin(
             # The health of replicas and the room on nodes change without a new plan.
             return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _LOOK_S
         options = [BeginHandover(first, node_id, "drain") for node_id in targets]
+    elif _lacks_room_after_failover(state, group, hosts):
+        options = [BeginHandover(first, node_id, "move") for node_id in list_targets(state, group, hosts)]
     else:
         options = []
     if options and setback is not None and wall_s < setback.at_s + RETRY_S:
         other = next((each for each in options if (each.to, each.reason) != (setback.to, setback.reason)), None)
         return other, setback.at_s + RETRY_S
     return next(iter(options), None), math.inf
+
+
+def _lacks_room_after_failover(state: State, group: VolumeGroup, hosts: Hosts) -> bool:
+    """Return whether the apps cannot start on the writer, which a failover has chosen for its data."""
+    if group.promotion is None or group.promotion.node_id != group.writer or list_placed_users(state, group):
+        return False
+    writer = state.nodes[group.writer]
+    is_awaited = any(task.wanted and task.node_id is None and not task.run for task in list_group_tasks(state, group))
+    return is_awaited and (not writer.schedulable or bool(hosts.explain_unfit(writer)))
+
+
+def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom | None:
+    """Return the news whether the group's apps could start on another node, so that users know before a failover."""
+    if state.feature_level < WRITERS_STAY_UP:
+        return None
+    is_stuck = group.fence == "armed" and not list_targets(state, group, hosts)
+    problem = _explain_no_target(state, group, hosts) if is_stuck else ""
+    return None if problem == group.no_room else NoteRoom(group.id, group.epoch, problem)
 
 
 def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:

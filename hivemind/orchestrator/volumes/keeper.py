@@ -12,14 +12,16 @@ import trio
 from consensus.commands import (
     AnyCommand,
     BeginFailover,
+    BoundLags,
     CancelFailover,
     DelayFailover,
     FinishFailover,
 )
+from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
 from consensus.queries.copy_records import is_away
-from consensus.queries.volume_groups import has_lost_writer, merge_policies
+from consensus.queries.volume_groups import find_group, has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -29,7 +31,7 @@ from hivemind.orchestrator.alerts import Problem, match_alerts
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE
-from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting
+from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting, select_complete
 from hivemind.orchestrator.volumes.groups import Layout, Plan, make_plan, select_basis
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.peers.nodes import Nodes
@@ -81,9 +83,24 @@ class VolumeKeeper:
                 await self._raft.wait_applied(await self._raft.read_barrier(timeout_s=_CONFIRM_S))
             except RaftError as error:
                 raise VolumeUnreachable(f"node {self._nodes.node_id} cannot confirm that it leads: {error}") from error
+            await self._bound_lags(leases, request)
         if leases is None or leases is not self._leases:
             raise VolumeUnreachable(f"node {self._nodes.node_id} does not lead")
         return leases.grant(self._fsm.state, request.node_id, request.copies, trio.current_time())
+
+    async def _bound_lags(self, leases: Leases, request: LeaseRequest) -> None:
+        """Let the log have bounds that hold for the requested leases. Raises VolumeUnreachable."""
+        state = self._fsm.state
+        if state.feature_level < WRITERS_STAY_UP:
+            return
+        groups = {group.id: group for name in request.copies.values() if (group := find_group(state, name))}
+        for group in groups.values():
+            if group.writer == request.node_id and group.failover is None:
+                bounds = leases.choose_bounds(state, group, request.lags.get(group.id, {}), trio.current_time())
+                if bounds != group.lag_bounds:
+                    attempt = await self._try(BoundLags(group.id, group.epoch, bounds))
+                    if not attempt.is_accepted:
+                        raise VolumeUnreachable(f"the lag of the copies was not recorded: {attempt.problem}")
 
     # -- groups
 
@@ -120,7 +137,14 @@ class VolumeKeeper:
                 name = merge_policies(state, group.volumes).volume
                 message = describe_waiting(state, group, group.failover)
                 problems[AlertKind.FAILOVER_WAITS, name] = Problem(Severity.CRITICAL, f"volume/{name}", message)
-        return match_alerts(state, (AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS), problems, self._wall_s())
+        for pool in state.storage_pools.values():
+            if pool.has_failed and not is_away(state, pool.node_id):
+                message = f"the storage pool of node {pool.node_id} has failed: {pool.problem}"
+                problems[AlertKind.POOL_FAILED, pool.node_id] = Problem(
+                    Severity.CRITICAL, f"node/{pool.node_id}", message
+                )
+        kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED
+        return match_alerts(state, kinds, problems, self._wall_s())
 
     # -- failovers
 
@@ -165,9 +189,12 @@ class VolumeKeeper:
             return not Layout(state).make_hosts(group.volumes).explain_unfit(state.nodes[node_id])
 
         choice = choose_copy(state, group, answers, leases, asked_s=asked_s, wall_s=self._wall_s(), can_run=can_run)
-        problem = await self._take_over(group, failover, choice) if isinstance(choice, Choice) else choice
-        if problem and (problem != failover.problem or failover.ordered):
-            await self._try(DelayFailover(group.id, failover.id, failover.ordered, problem))
+        if isinstance(choice, Choice) and choice.promised_s > 0:
+            return
+        problem = await self._take_over(state, group, failover, choice) if isinstance(choice, Choice) else choice
+        lacks_copy = state.feature_level >= WRITERS_STAY_UP and not select_complete(group, answers)
+        if problem and ((problem, lacks_copy) != (failover.problem, failover.lacks_copy) or failover.ordered):
+            await self._try(DelayFailover(group.id, failover.id, failover.ordered, problem, lacks_copy))
 
     async def _ask_mirrors(self, state: State, group: VolumeGroup) -> dict[str, dict[str, MirrorStatus]]:
         answers: dict[str, dict[str, MirrorStatus]] = {}
@@ -184,10 +211,11 @@ class VolumeKeeper:
                     nursery.start_soon(ask, node_id)
         return answers
 
-    async def _take_over(self, group: VolumeGroup, failover: Failover, choice: Choice) -> str:
+    async def _take_over(self, state: State, group: VolumeGroup, failover: Failover, choice: Choice) -> str:
         """Make the chosen copy the writer. Return the problem of its node; "" if it has none."""
         node_id = choice.promotion.node_id
-        request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=choice.rounds)
+        guarded = failover.id if state.feature_level >= WRITERS_STAY_UP else 0
+        request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=choice.rounds, failover=guarded)
         try:
             engine_names = await self._nodes.call(node_id, PREPARE, request)
         except VolumeError as error:
@@ -199,4 +227,4 @@ class VolumeKeeper:
 
 
 def _select_writers(state: State) -> dict[str, object]:
-    return state.select("volume_groups", *(("nodes", "live_copies") if state.volume_groups else ()))
+    return state.select("volume_groups", *(("nodes", "live_copies", "storage_pools") if state.volume_groups else ()))

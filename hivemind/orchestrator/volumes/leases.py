@@ -6,15 +6,17 @@ request, so a lease of an earlier term ends no later than one that was granted a
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 
-from consensus.model.volume_group import LEASE_S, RENEW_S, VolumeGroup
+from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, VolumeGroup
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import find_group
+from consensus.queries.volume_groups import find_group, merge_policies
 from consensus.store.state import State
 
-_CLOCK_RATIO = 1.02
-"""How much faster this node's clock may run than the writer's."""
+_CALM_S = 10.0
+"""How long a lag must have been low before it gets a bound. This keeps a late request from setting one, and the log
+from following each slow round."""
 
 
 class Leases:
@@ -23,6 +25,17 @@ class Leases:
     def __init__(self, began_s: float) -> None:
         self._began_s = began_s
         self._granted_s: dict[str, float] = {}
+        self._low_since_s: dict[str, dict[str, float]] = {}
+        """By group and mirror, since when the lag has been within `max_loss`."""
+
+    def choose_bounds(
+        self, state: State, group: VolumeGroup, lags: Mapping[str, float], now_s: float
+    ) -> dict[str, float]:
+        """Return the `lag_bounds` that the group needs before its writer, which reports `lags`, gets a lease."""
+        max_loss_s, before = merge_policies(state, group.volumes).max_loss_s, self._low_since_s.get(group.id, {})
+        low = (each for each in group.mirror_ids if lags.get(each, math.inf) + RENEW_S <= max_loss_s)
+        self._low_since_s[group.id] = since_s = {each: before.get(each, now_s) for each in low}
+        return {each: max_loss_s for each in since_s if each in group.lag_bounds or now_s - since_s[each] >= _CALM_S}
 
     def grant(self, state: State, node_id: str, copies: Mapping[str, str], now_s: float) -> dict[str, float]:
         """Return the seconds by engine name for those of `copies` (volumes by engine name) that may go on serving.
@@ -41,10 +54,11 @@ class Leases:
 
     def forget_deleted(self, state: State) -> None:
         self._granted_s = {name: at_s for name, at_s in self._granted_s.items() if name in state.volumes}
+        self._low_since_s = {key: each for key, each in self._low_since_s.items() if key in state.volume_groups}
 
     def compute_end_s(self, group: VolumeGroup) -> float:
         """Return when the kernel of an armed group's writer has stopped its traffic, unless it gets a further lease."""
-        return max(self._find_last_s(group), self._began_s) + group.lease_s * _CLOCK_RATIO
+        return max(self._find_last_s(group), self._began_s) + group.lease_s * CLOCK_RATIO
 
     def compute_last_alive_s(self, group: VolumeGroup) -> float:
         """Return the latest time at which a writer that has died can have served: it would have asked again."""

@@ -197,3 +197,9 @@ def test_which_names_a_public_ca_signs() -> None:
     public = ("shop.dev", "*.shop.dev", "example.dev", "xn--mller-kva.de", "shop.co.uk")
     others = ("localhost", "web", "shop.test", "shop.example.com", "a.local", "*.corp.internal", "10.0.0.1", "::1")
     assert [name for name in (*public, *others) if is_public(name)] == list(public)
+
+
+def test_a_certificate_that_begins_in_the_future_is_renewed_at_once(feed: Feed) -> None:
+    deploy(feed, "b.test")
+    obtained(feed, "b.test", "cluster", since=-365)
+    assert agenda(feed.state, NOW_S).due == ["b.test"]

@@ -95,10 +95,10 @@ def test_commands_of_other_tools(typed: str, meant: str) -> None:
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
-        ("compose up -d --remove-orphans", "stack deploy -d"),
+        ("compose up -d --remove-orphans", "stack deploy -d --prune"),
         ("compose -f a.yaml -p shop --env-file=x up --build", "stack deploy shop -f a.yaml --env-file x --build"),
         ("up -d", "stack deploy -d"),
-        ("compose up -d --pull always web db", "stack deploy -d --only web --only db"),
+        ("compose up -d --pull always web db", "stack deploy -d --pull always --only web --only db"),
         ("compose -f a.yaml config --services", "stack config -f a.yaml --services"),
         ("compose ps --services", "app ls --namespace . --quiet"),
         ("compose top", "stats --namespace ."),

@@ -15,6 +15,7 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
+from consensus.commands import EndVerification
 from consensus.log.features import LEVEL
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
@@ -61,6 +62,7 @@ REFUSED = {
     "volume restore",
     "volume rollback",
     "volume move",
+    "volume undo",
     "volume backup-schedule restore",
 }
 """Commands that the API refuses here, because of the row that they name: its volume is in use, for example."""
@@ -88,6 +90,11 @@ class Bridge(httpx2.AsyncBaseTransport):
         client = self._world.app.test_client()
         answer = await client.open(path, method=request.method, headers=headers, data=content)
         data = await answer.get_data(as_text=False)
+        if path.partition("?")[0].endswith("/verify") and answer.status_code == 201:
+            # As the volume's node, for which the command waits.
+            for name, schedule in self._world.fsm.state.backup_schedules.items():
+                if schedule.verifying is not None:
+                    await self._world.propose(EndVerification(name, schedule.verifying.number))
         self.answers.append((request.method, path, answer.status_code, data.decode(errors="replace")))
         return httpx2.Response(answer.status_code, headers=dict(answer.headers), content=data)
 

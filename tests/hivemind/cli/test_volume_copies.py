@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
 from click.testing import CliRunner, Result
 
-from consensus.commands import BeginHandover, CancelHandover, DelayHandover
+from consensus.commands import (
+    BeginHandover,
+    CancelHandover,
+    DelayHandover,
+    EndDumpLoad,
+    RemoveTasks,
+    RenewCopy,
+    ReportTasks,
+    StopForHandover,
+)
+from consensus.model.copy_record import DumpLoad
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import list_copy_notes
 from hivemind.terminal.remarks import Exit
@@ -140,3 +151,53 @@ async def test_a_drain_that_times_out_names_the_volume_that_is_left(world: Any, 
     drained = await hivemind("node", "drain", "node-1", "--wait", "--timeout", "0.5")
     assert drained.exit_code == Exit.GENERAL
     assert "1 volume is left on node-1\n  data: volume data stays for now: no room" in drained.stderr
+
+
+async def test_a_drain_waits_until_the_apps_answer_again(world: Any, hivemind: Any) -> None:
+    (task_id,) = await world.deploy("web", replicas=1)
+
+    async def end_replica() -> None:
+        while not world.fsm.state.nodes["node-1"].draining:
+            await world.fsm.wait_for_change(nodes=world.fsm.state.nodes)
+        await world.do(RemoveTasks([task_id]))
+        await world.do(ReportTasks("node-1", [], removed=[task_id]))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(end_replica)
+        drained = await hivemind("node", "drain", "node-1", "--wait", "--timeout", "3")
+    assert drained.exit_code == Exit.GENERAL
+    assert "node-1 is empty, but not all of its apps answer again" in drained.stderr
+
+
+async def test_a_move_waits_for_the_restore_of_a_dump(world: Any, hivemind: Any) -> None:
+    await world.copy("data")
+    name = world.name_copy("data").engine_name
+    await world.do(RenewCopy("data", "node-1", name, DumpLoad(backup="nightly-1", app="db", preset="postgres")))
+    await world.do(BeginHandover("data", "node-2"))
+    group = world.find_group("data")
+    stop = StopForHandover(group.id, group.epoch, group.handover.since_s)
+    assert "the move waits for its end" in (await world.propose(stop)).message
+    await world.do(EndDumpLoad("data", "node-1", name, True))
+    await world.do(stop)
+
+
+@pytest.mark.parametrize("command", [("restore", "data", "FILE"), ("rollback", "data", "monday"), ("delete", "data")])
+async def test_a_person_is_asked_before_a_loss_and_a_script_is_not(
+    world: Any, hivemind: Any, command: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    await world.fill("data")
+    world.volumes.held["node-1", "data"] = b"old"
+    assert (await hivemind("volume", "snapshot", "data", "monday")).exit_code == 0
+    world.volumes.held["node-1", "data"] = b"new"
+    (tmp_path / "file").write_bytes(b"old")
+    words = ["volume", *(str(tmp_path / "file") if word == "FILE" else word for word in command)]
+
+    def is_changed() -> bool:
+        return "data" not in world.fsm.state.volumes or world.volumes.held["node-1", "data"] != b"new"
+
+    with monkeypatch.context() as terminal:
+        terminal.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
+        asked = await hivemind(*words)
+    assert (asked.exit_code, "[y/N]" in asked.stderr, is_changed()) == (1, True, False), asked.output
+    done = await hivemind(*words)
+    assert (done.exit_code, "[y/N]" in done.output, is_changed()) == (0, False, True), done.output

@@ -36,7 +36,7 @@ def test_a_copy_may_take_days(monkeypatch: pytest.MonkeyPatch, command: str) -> 
     ) -> plain._Answer:
         if method == "POST":
             limits_s.append(timeout_s)
-        data = {"name": "data", "volume": "data", "namespace": "default"}
+        data = {"name": "data", "volume": "data", "namespace": "default", "loses_data": False}
         return plain._Answer(200, {}, json.dumps({"success": True, "data": data}).encode())
 
     monkeypatch.setattr(plain.PlainClient, "_send", send)

@@ -18,7 +18,7 @@ async def test_a_node_is_ready_once_its_api_serves(autojump_clock: trio.testing.
     before = cluster.fsm.state.nodes[NODE]
     presence = Presence(NODE, "b2", FACTS, proposer=cluster, raft=SimpleNamespace(leader_id=NODE), rng=random.Random(1))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(presence.announce_start, None, lambda: None, serving)
+        nursery.start_soon(presence.announce_start, None, lambda: None, serving, trio.lowlevel.checkpoint)
         await trio.testing.wait_all_tasks_blocked()
         assert cluster.fsm.state.nodes[NODE] == before
         serving.set()

@@ -115,7 +115,7 @@ def make_shutdown(cluster, *, is_stopping=True, has_leader=True):
         assert is_stopping is not None, "systemd is asked without need"
         return is_stopping
 
-    return Shutdown("n1", cluster.fsm, make_proposer(cluster), has_leader=lambda: has_leader, is_machine_stopping=ask)
+    return Shutdown("n1", cluster.fsm, make_proposer(cluster), has_leader=lambda: has_leader, is_final=ask)
 
 
 async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_copy(autojump_clock):

@@ -64,6 +64,7 @@ ELSEWHERE = {
     "single-sign-on": "tests/dashboard/test_single_sign_on.py",
     "second-factor": "tests/integration/test_second_factor.py",
     "tls": "tests/integration/test_tls.py",
+    "undo": "tests/integration/test_dumps.py",
     "volume-snapshots": "tests/integration/test_volume_snapshots.py",
     "volume-copies": "tests/e2e/test_volume_copies.py",
 }

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from consensus import commands as c
+from consensus.log.features import LEVEL
+from consensus.model.backup import BackupSpec
 from consensus.model.node import NodeStatus
+from consensus.model.volume import Volume
+from consensus.store.tables import TABLES
 from hivemind.orchestrator.backups import BackupWatch, due_s
+from hivemind.orchestrator.rewinding import Rewinding
+from hivemind.orchestrator.verifications import VerificationWatch
 from tests.consensus.apply.test_backup import feed_with, row, spec
+from tests.consensus.making import ADMIN, CLUSTER, Feed
 
 
 def test_missed_instants_cause_only_one_backup() -> None:
@@ -81,3 +90,38 @@ def test_a_schedule_says_that_its_volumes_node_was_removed() -> None:
     feed.accepted(left_out)
     assert "node n1 of volume 'data' is gone" in row(feed).skipped
     assert watch.plan(feed.state, 1021.0) == []
+
+
+def feed_at_level(*specs: BackupSpec) -> Feed:
+    feed = Feed()
+    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
+    feed.add_nodes(1, feature_level=LEVEL)
+    feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0, node_id="n1")))
+    feed.accepted(*map(c.CreateBackupSchedule, specs))
+    return feed
+
+
+def test_a_schedule_that_a_wrong_clock_has_advanced_comes_back() -> None:
+    feed, watch, rewinding, ahead_s = feed_at_level(spec()), BackupWatch(), Rewinding(), 365 * 86_400.0
+    feed.accepted(*watch.plan(feed.state, ahead_s), c.EndBackup("nightly", 1, stored="x"))
+    assert (watch.plan(feed.state, 1200.0), rewinding.plan(feed.state, ahead_s - 30)) == ([], [])
+    feed.accepted(*rewinding.plan(feed.state, 1100.0))
+    assert rewinding.plan(feed.state, 1100.0) == []
+    assert watch.plan(feed.state, 1200.0) == [c.BeginBackup("nightly", 2, 1200.0)]
+
+
+def test_a_rewind_covers_every_table_with_a_handled_time() -> None:
+    tables = {each.name for each in TABLES.values() if "scheduled_until_s" in each.row.__struct_fields__}
+    assert tables == {"backup_schedules", "jobs", "pipelines"}
+
+
+def test_a_verification_waits_for_a_backup_and_its_failure_is_an_alert() -> None:
+    feed, watch = feed_at_level(spec(schedule="@yearly", verify_schedule="@hourly")), VerificationWatch()
+    assert watch.plan(feed.state, 3600.0) == []
+    feed.accepted(c.TriggerBackup("nightly"), c.EndBackup("nightly", 1, stored="x"))
+    for hour, error in ((1, "x is damaged"), (2, "")):
+        assert (watch.plan(feed.state, hour * 3600 - 1.0), watch.due_at_s) == ([], hour * 3600)
+        feed.accepted(*watch.plan(feed.state, hour * 3600.0))
+        feed.accepted(c.EndVerification("nightly", row(feed).verifying.number, error, stored="x"))
+        alerts = [alert.message for alert in feed.state.alerts.values() if alert.kind == "backup-unreadable"]
+        assert [error in message for message in alerts] == [True] * bool(error)

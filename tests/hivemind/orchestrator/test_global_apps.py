@@ -103,9 +103,12 @@ def test_replicas_stay_during_maintenance_but_leave_a_draining_node() -> None:
     assert where(feed) == ["n1", "n2", "n3", "n4"]
 
 
-def test_a_lost_node_loses_its_replica_and_gets_a_new_one_when_it_is_back() -> None:
+def test_a_lost_node_loses_its_replica_after_a_while_and_gets_a_new_one_when_it_is_back() -> None:
     feed = deployed(3)
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.READY, status=NodeStatus.LOST))
+    settle(feed)
+    assert where(feed) == ["n1", "n2", "n3"]
+    feed.accepted(*rescheduling.plan(feed.state, feed.state.nodes["n2"].status_since_s + rescheduling.GRACE_S))
     settle(feed)
     assert where(feed) == ["n1", "n3"]
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.LOST, status=NodeStatus.READY))

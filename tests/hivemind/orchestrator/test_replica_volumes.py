@@ -80,12 +80,13 @@ def test_a_replica_finds_its_volume_again() -> None:
     node = feed.state.nodes["n2"]
     feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
     settle(feed)
-    (waiting,) = [task for task in feed.tasks("db") if task.slot == 2]
-    assert waiting.node_id is None
+    lost, waiting = sorted((task for task in feed.tasks("db") if task.slot == 2), key=lambda task: not task.node_id)
+    assert (lost.node_id, waiting.node_id) == ("n2", None)
     assert waiting.placement_message.startswith("the data of volume data-2 is on node n2, which is down: ")
     feed.accepted(c.StartNode("n2", boot_id="n2-2", facts=node.facts))
     settle(feed)
     assert homes(feed) == before
+    assert [task.id for task in feed.tasks("db") if task.slot == 2] == [lost.id]
 
     feed.accepted(c.DeleteApp("db"))
     settle(feed)

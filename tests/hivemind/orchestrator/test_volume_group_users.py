@@ -61,7 +61,7 @@ def test_a_replica_waits_for_the_copy_of_its_anonymous_volume(is_removed):
     cluster.lose_writer()
     cluster.accepted(*[c.RemoveNode(writer, force=True)] * is_removed)
     cluster.settle()
-    assert list_places(cluster) == [("db", None, False)]
+    assert {task.node_id for task in cluster.tasks("db")} == ({None} if is_removed else {None, writer})
     cluster.finish(cluster.choose(**{mirror: 12}))
     cluster.settle()
     cluster.claim()

@@ -173,8 +173,8 @@ def test_a_lost_node(more: dict[str, Any], moves: bool) -> None:
     feed = deployed(volume=NFS, **more)
     task = only(feed)
     feed.accepted(c.SetNodeStatus(str(task.node_id), NodeStatus.READY, NodeStatus.LOST))
-    rounds(feed)
-    assert (feed.tasks("pg")[0].node_id == task.node_id) is not moves
+    rounds(feed, alone="shared" not in more)
+    assert (only(feed).node_id == task.node_id) is not moves
     feed.accepted(c.RemoveNode(str(task.node_id), force=True))
     rounds(feed)
     assert only(feed).node_id != task.node_id

@@ -7,6 +7,7 @@ doctor.py    ``hivemind doctor``
 files.py     ``hivemind admin backup | restore | recover | inspect | ca``: commands for backup files and data
              directories
 password.py  ``hivemind admin reset-password``
-repairs.py   ``hivemind admin skip-entry | drop-row``: repairs of a stopped node whose daemon ends at every start
+repairs.py   ``hivemind admin skip-entry | drop-row | renew``: repairs of a stopped node that does not start
 service.py   ``hivemind admin install-service`` and ``uninstall-service``: the daemon under systemd
+unfence.py   ``hivemind admin unfence``: lets a writer serve while the cluster has no leader
 """

@@ -9,6 +9,7 @@ from hivemind.cli.commands.admin import files as admin_files
 from hivemind.cli.commands.admin import password as admin_password
 from hivemind.cli.commands.admin import repairs as admin_repairs
 from hivemind.cli.commands.admin import service as admin_service
+from hivemind.cli.commands.admin import unfence as admin_unfence
 
 
 @click.group()
@@ -20,6 +21,8 @@ admin.add_command(admin_config.config)
 admin.add_command(admin_password.reset_password)
 admin.add_command(admin_repairs.skip_entry)
 admin.add_command(admin_repairs.drop_row)
+admin.add_command(admin_repairs.renew)
+admin.add_command(admin_unfence.unfence)
 admin.add_command(admin_service.install_service)
 admin.add_command(admin_service.uninstall_service)
 for command in (admin_files.backup, admin_files.restore, admin_files.recover, admin_files.inspect, admin_files.ca):

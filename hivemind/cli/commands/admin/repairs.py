@@ -1,8 +1,9 @@
-"""``hivemind admin skip-entry | drop-row``: repairs of a stopped node whose daemon ends at every start."""
+"""``hivemind admin skip-entry | drop-row | renew``: repairs of a stopped node whose daemon ends at every start."""
 
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -65,6 +66,22 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
     if at is None:
         words = shlex.join((table, key, "--at", str(done.position), "--from", str(data_dir)))
         click.echo(f"Before you start a daemon, run on each other node:  hivemind admin drop-row {words}")
+
+
+@click.command()
+@_FROM
+def renew(data_dir: Path) -> None:
+    """Renew the certificate of a stopped node.
+
+    This is for a cluster that was off until its certificates expired. Check the machine's clock, run this on each node,
+    and start the daemons.
+    """
+    from hivemind.recovery import offline
+
+    with report_problems():
+        identity = offline.renew_certificate(data_dir, time.time())
+    until = identity.certificate.not_valid_after_utc
+    click.echo(f"The certificate of node {identity.node_id} is valid until {until:%Y-%m-%d}. Start its daemon.")
 
 
 def _show(done: Repair) -> None:

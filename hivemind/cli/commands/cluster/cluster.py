@@ -16,6 +16,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import print_warnings
 
 
 @click.group()
@@ -66,7 +67,7 @@ def leave(session: Session, yes: bool) -> None:
     if not yes:
         question = f"Drain node {node_id} at {address}, remove it from cluster {info['id']} and delete its state?"
         click.confirm(question, abort=True)
-    session.ask(lambda client: client.post(f"/nodes/{path_part(node_id)}/leave"))
+    print_warnings("table", session.ask(lambda client: client.post(f"/nodes/{path_part(node_id)}/leave")))
     click.echo(f"Node {node_id} at {address} is draining and will leave the cluster")
 
 

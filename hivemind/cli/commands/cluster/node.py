@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -80,7 +81,7 @@ def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: boo
 
 @node.command()
 @click.argument("node_id", **SEVERAL)
-@click.option("--wait", is_flag=True, help="Wait until no container is left, and report what blocks it.")
+@click.option("--wait", is_flag=True, help="Wait until the apps answer elsewhere, and report what blocks it.")
 @click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
 @pass_session
 def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
@@ -98,8 +99,13 @@ def _put_into_maintenance(
     if wait and not drain:
         raise click.UsageError("--wait requires --drain")
     changed: list[str] = []
+    moved: dict[str, Counter[tuple[str, str]]] = {}
 
     async def work(client: AsyncRequests, node_id: str) -> Any:
+        if wait:
+            from hivemind.cli.waits.drain_progress import count_moving
+
+            moved[node_id] = await count_moving(client, node_id)
         answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
         changed.append(node_id)
         if drain and not wait:
@@ -110,7 +116,7 @@ def _put_into_maintenance(
         from hivemind.cli.waits.drain_progress import wait_until_drained
 
         for node_id in changed if wait else ():
-            wait_until_drained(session, node_id, timeout)
+            wait_until_drained(session, node_id, timeout, moved[node_id])
 
     run_for_each(session, node_ids, work, before_output=wait_for_all)
 

@@ -52,7 +52,9 @@ def status(session: Session) -> None:
     # Nodes of older versions do not report them.
     if failing := health.get("failing_parts"):
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
-    if any(health["alerts"].values()) and health["leader"] is not None and session.credentials is not None:
+    if health["leader"] is None:
+        print_remark("there is no leader: start the machines that are down, or see `hivemind help recovery`")
+    elif any(health["alerts"].values()) and session.credentials is not None:
         _print_alerts(session)
 
 

@@ -100,6 +100,7 @@ add_source_options = combine_options(tuple(_OPTIONS.values()))
 _OF_LOCAL_FILES = (
     "env_files",
     "prune",
+    "pull",
     "build",
     "only",
     "no_deps",
@@ -264,6 +265,7 @@ def _name_sync(source: Mapping[str, Any]) -> str:
     if status in ("pending", "running"):
         return "deploying"
     states = {"failed": status == "failed", "drifted": source["drifted"], "rolled back": source["rolled_back"]}
+    states["unreadable"] = source.get("poll_error")
     usual = "not deployed" if source["commit_hash"] is None else "in sync"
     return ", ".join(name for name, holds in states.items() if holds) or usual
 
@@ -279,6 +281,7 @@ def print_source(source: Mapping[str, Any]) -> None:
         "commit": source["commit_hash"] and f"{source['commit_hash'][:_SHORT_HASH]} {source['commit_message']}",
         "sync": _name_sync(source),
     }
+    facts |= {title: source[key] for title, key in (("seen_at", "seen_at"), ("poll", "poll_error")) if source.get(key)}
     if run is not None and run["status"] != "success":
         words = (run["status"], (run["commit_hash"] or "")[:_SHORT_HASH], run["message"].partition("\n")[0])
         facts["last run"] = " ".join(filter(None, words))

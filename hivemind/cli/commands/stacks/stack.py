@@ -26,6 +26,7 @@ from hivemind.deploying.orders import Orders, make_deploy_command
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import read_project
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -76,7 +77,14 @@ _add_project_options = combine_options(_OPTIONS)
 
 @stack.command()
 @_add_project_options
-@click.option("--prune/--no-prune", default=True, show_default=True, help="Delete services that left the files.")
+@click.option(
+    "--prune/--no-prune", default=None, help="Delete services that left the files (default: unless all of them did)."
+)
+@click.option(
+    "--pull",
+    type=click.Choice(["always", "missing", "policy", "never"]),
+    help="With always, look up all tags, and update the services that have a new image.",
+)
 @click.option(
     "--build/--no-build",
     "build",
@@ -106,7 +114,8 @@ def deploy(
     files: Sequence[Path],
     profiles: Sequence[str],
     env_files: Sequence[Path],
-    prune: bool,
+    prune: bool | None,
+    pull: str | None,
     build: bool | None,
     only: Sequence[str],
     no_deps: bool,
@@ -128,6 +137,8 @@ def deploy(
         return
     from hivemind.deploying import services as stack_services
 
+    if pull == "never":
+        warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
     project, source = read_project(name, files, profiles, env_files, session)
     project = whole = stack_services.scale_services(project, scale)
     if only:
@@ -139,6 +150,7 @@ def deploy(
         Orders(make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep),
         whole=whole,
         prune=prune,
+        pull=pull == "always",
         build=build,
         force_recreate=force_recreate,
     )
@@ -181,7 +193,7 @@ def config(
 
 @stack.command()
 @_add_project_options
-@click.option("--prune/--no-prune", default=True, help="As for deploy.")
+@click.option("--prune/--no-prune", default=None, help="As for deploy.")
 @click.option("--build/--no-build", "build", default=None, help="As for deploy.")
 @pass_session
 def diff(
@@ -190,7 +202,7 @@ def diff(
     files: Sequence[Path],
     profiles: Sequence[str],
     env_files: Sequence[Path],
-    prune: bool,
+    prune: bool | None,
     build: bool | None,
 ) -> None:
     """Show what a deploy would change in what runs, with the old and new values of fields."""

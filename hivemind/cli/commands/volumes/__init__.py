@@ -3,6 +3,7 @@
 backup_schedule.py  ``hivemind volume backup-schedule …``
 copies.py           ``hivemind volume update`` and ``volume promote``
 files.py            volume backups as files
+losses.py           says what a command is about to lose, and asks at a terminal
 kept_copies.py      ``hivemind volume kept …``
 move.py             ``hivemind volume move``
 requests.py         requests that copy the data of volumes

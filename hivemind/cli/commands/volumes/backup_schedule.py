@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.requests import announce_restore, copy_data
+from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, may_ask
+from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
@@ -31,8 +32,9 @@ _COLUMNS = {
     "LAST SUCCESS": "last_success_at",
     "NEXT": "next_backup_at",
     "ERROR": "last_error",
+    "VERIFIED": "verification",
 }
-_PLAIN = ("volume", "schedule", "time_zone", "compression", "timeout", "suspended")
+_PLAIN = ("volume", "schedule", "time_zone", "compression", "timeout", "suspended", "verify_schedule")
 _S3 = ("bucket", "prefix", "endpoint", "region", "addressing_style", "access_key_id")
 
 
@@ -68,10 +70,13 @@ _OPTIONS = (
     click.option("--s3-access-key-id", help="Access key ID (default: from the node's environment or role)."),
     click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key."),
     click.option("--keep-count", type=click.IntRange(min=1), help="Number of backups to keep."),
-    click.option("--keep-age", help="Delete backups older than this, such as 30d; the newest is always kept."),
+    click.option("--keep-age", help="Delete backups older than this, such as 30d; the newest three are kept."),
     click.option("--compression", type=click.Choice(["zstd", "gzip"]), help="Compression of the backups."),
     click.option("--passphrase-file", type=_FILE, help="Encrypt backups with the passphrase in this file."),
     click.option("--timeout", help="Time limit for a backup (default: 12h)."),
+    click.option(
+        "--verify-schedule", help="Cron expression for reading the newest backup back whole, such as @weekly."
+    ),
 )
 
 
@@ -129,10 +134,18 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
 @click.option("--suspend/--resume", "suspended", default=None, help="Suspend or resume the schedule.")
 @click.option("--no-encryption", is_flag=True, help="Stop encrypting new backups.")
 @click.option("--no-dump", is_flag=True, help="Back up the volume's files again, in place of dumps.")
+@click.option("--no-verify", is_flag=True, help="Stop reading backups back by a schedule.")
 @click.option("--approve", is_flag=True, help="Allow the dump's commands the access to its node that the app has now.")
 @pass_session
 def update(
-    session: Session, name: str, file: Path | None, no_encryption: bool, no_dump: bool, approve: bool, **options: Any
+    session: Session,
+    name: str,
+    file: Path | None,
+    no_encryption: bool,
+    no_dump: bool,
+    no_verify: bool,
+    approve: bool,
+    **options: Any,
 ) -> None:
     """Change a backup schedule.
 
@@ -143,6 +156,7 @@ def update(
         body = (await client.get(f"/backup-schedules/{path_part(name)}"))["spec"] if file is None else read_body(file)
         changed = _apply_flags(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
         changed |= ({"dump": None} if no_dump else {}) | ({"approve": True} if approve else {})
+        changed |= {"verify_schedule": None} if no_verify else {}
         return await client.put(f"/backup-schedules/{path_part(name)}", changed)
 
     show(session.output, session.ask(work))
@@ -171,27 +185,48 @@ add_request(
 @pass_session
 def run(session: Session, name: str, wait: bool) -> None:
     """Start a backup now."""
-    from hivemind.deploying.waits.polling import look_until
+    path = f"/backup-schedules/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:
-        backup = await client.post(f"/backup-schedules/{path_part(name)}/run")
-        number = backup["number"]
-
-        async def look() -> bool:
-            nonlocal backup
-            last = (await client.get(f"/backup-schedules/{path_part(name)}"))["last"]
-            if last is None or last["number"] < number:
-                return False
-            backup = last
-            return True
-
-        if wait:
-            await look_until(look)
-            if backup["status"] == "failed":
-                raise click.ClickException(f"backup {backup['number']} failed: {backup['message']}")
-        return backup
+        started = await client.post(f"{path}/run")
+        return await _wait_for_result(client, path, "last", started["number"], "backup") if wait else started
 
     show(session.output, session.run(work) if wait else session.ask(work))
+
+
+@backup_schedule.command()
+@click.argument("name")
+@pass_session
+def verify(session: Session, name: str) -> None:
+    """Read the newest backup back whole, and fail if it is damaged.
+
+    The volume's node fetches it from the target, decrypts it, and checks its checksum. Nothing is restored.
+    """
+    path = f"/backup-schedules/{path_part(name)}"
+
+    async def work(client: AsyncRequests) -> Any:
+        number = (await client.post(f"{path}/verify"))["number"]
+        result = await _wait_for_result(client, path, "last_verification", number, "verification")
+        return {field: value for field, value in result.items() if field != "deleted"}
+
+    show(session.output, session.run(work))
+
+
+async def _wait_for_result(client: AsyncRequests, path: str, field: str, number: int, noun: str) -> dict[str, Any]:
+    """Return the schedule's result in `field` once run `number` has ended. Raises ClickException if it has failed."""
+    from hivemind.deploying.waits.polling import look_until
+
+    result: dict[str, Any] = {}
+
+    async def look() -> bool:
+        nonlocal result
+        result = (await client.get(path))[field] or {"number": 0}
+        return bool(result["number"] >= number)
+
+    await look_until(look)
+    if result["status"] == "failed":
+        raise click.ClickException(f"{noun} {result['number']} failed: {result['message']}")
+    return result
 
 
 @backup_schedule.command()
@@ -236,11 +271,13 @@ def download(session: Session, name: str, file: Path, backup: str | None, node: 
     "--volume", help="Volume to restore to, by default the schedule's volume. A bare name is in its namespace."
 )
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
+@add_yes_option
 @pass_session
-def restore(session: Session, name: str, backup: str | None, volume: str | None, node: str | None) -> None:
+def restore(session: Session, name: str, backup: str | None, volume: str | None, node: str | None, yes: bool) -> None:
     """Replace the contents of the volume with BACKUP (default: the newest).
 
-    For an archive of files, stop the app first. A dump is loaded by the app, which must run.
+    For an archive of files, stop the app first. A dump is loaded by the app, which must run. `volume undo` takes
+    the restore back.
     """
 
     async def work(client: AsyncRequests) -> Any:
@@ -250,8 +287,12 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
             schedule = await change_own(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
-        await announce_restore(client, target)
-        body = {"schedule": name, "backup": backup, "node": node}
+        body: dict[str, Any] = {"schedule": name, "backup": backup, "node": node}
+        preview = await announce_loss(client, target, "Restore it?", yes=yes, first="", **body)
+        # The schedule may make a newer backup while the question waits.
+        body["backup"] = backup or preview.get("source")
+        if preview.get("is_kept") and may_ask(yes=yes):
+            body["require_undo"] = True
         return await copy_data(client, f"/volumes/{path_part(target)}/restore", body)
 
     show(session.output, session.ask(work))

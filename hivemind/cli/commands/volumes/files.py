@@ -13,9 +13,15 @@ import trio
 from consensus.durable import open_private_file
 from hivemind.client import Client
 from hivemind.client.address import path_part
+from hivemind.client.errors import ClientError
+from hivemind.terminal.remarks import warn
 from runtime.volumes.archive import ArchiveError, check_archive
+from runtime.volumes.results import FAILURE_MARK
 from runtime.volumes.sealing import MAGIC, PIECE_BYTES, SealBroken, Sealer, opened
 from runtime.volumes.thread_streams import ThreadReader, in_turn
+
+_TAIL_BYTES = 16 * 1024
+"""The end of a broken archive, which may have the reason."""
 
 
 async def write_backup(
@@ -31,25 +37,38 @@ async def write_backup(
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """
     sealer = None if passphrase_file is None else Sealer(_get_passphrase(passphrase_file))
+    tail = b""
     with open_private_file(file) as out:
 
         def write(piece: bytes) -> None:
             out.write(piece if sealer is None else sealer.seal(piece))
 
         async def written(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+            nonlocal tail
             async for piece in pieces:
+                tail = (tail + piece)[-_TAIL_BYTES:]
                 await trio.to_thread.run_sync(write, piece)
                 yield piece
 
-        damage = None
-        async with archive as pieces, aclosing(written(pieces)) as passed:
-            # HTTP does not always tell: a proxy may end a broken answer like a whole one.
-            try:
-                await trio.to_thread.run_sync(check or check_archive, cast(IO[bytes], ThreadReader(passed)))
-            except ArchiveError as error:
-                damage = error
+        damage, result = None, None
+        try:
+            async with archive as pieces, aclosing(written(pieces)) as passed:
+                # HTTP does not always tell: a proxy may end a broken answer like a whole one.
+                try:
+                    result = await trio.to_thread.run_sync(
+                        check or check_archive, cast(IO[bytes], ThreadReader(passed))
+                    )
+                except ArchiveError as error:
+                    damage = str(error)
+        except ClientError as error:
+            if FAILURE_MARK not in tail:
+                raise
+            damage = str(error)
         if damage is not None:
-            raise click.ClickException(f"{file} was not written: {damage}")
+            _, mark, reason = tail.rpartition(FAILURE_MARK)
+            raise click.ClickException(f"{file} was not written: {reason.decode(errors='replace') if mark else damage}")
+        if check is None and result:
+            warn(str(result))
         if sealer is not None:
             out.write(sealer.finish())
         return out.tell()

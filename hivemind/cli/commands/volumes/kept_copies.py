@@ -25,6 +25,7 @@ _COLUMNS = {
     "CHANGED": "changed_at",
     "KEPT": "kept_at",
     "REASON": "reason",
+    "EXPIRES": "expires_at",
 }
 
 

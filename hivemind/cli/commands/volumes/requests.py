@@ -7,9 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.client.address import path_part
-from hivemind.terminal.remarks import print_remark
-
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
@@ -32,20 +29,6 @@ def add_backup_options(command: Any) -> Any:
         help="Encrypt the backup with the passphrase in this file.",
     )
     return compression(passphrase(command))
-
-
-async def announce_restore(client: AsyncRequests, name: str) -> None:
-    """Say what a restore will do to the volume's data on a node that is away. Raises ApiError for an unknown volume."""
-    from hivemind.client import ApiError
-
-    try:
-        volume = await client.get(f"/volumes/{path_part(name)}")
-    except ApiError as error:
-        if error.status != 403:
-            raise
-        return  # A user may have the permission to restore, and not to read. The answer has the note, too.
-    if volume.get("status") == "unreachable":
-        print_remark(volume["message"])
 
 
 async def copy_data(client: AsyncRequests, path: str, body: Any) -> Any:

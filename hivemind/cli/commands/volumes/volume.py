@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from consensus.model.quantity import duration_text
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
 from hivemind.cli.commands.volumes.copies import add_policy_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
+from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, confirm, may_ask
 from hivemind.cli.commands.volumes.move import move
-from hivemind.cli.commands.volumes.requests import add_backup_options, announce_restore, copy_data
+from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
@@ -162,12 +164,15 @@ def create(session: Session, name: str, kind: str, labels: Sequence[str], **opti
 @volume.command()
 @click.argument("name", **SEVERAL)
 @click.option("--force", "-f", is_flag=True, help="Delete the volumes even if containers use them.")
+@add_yes_option
 @pass_session
-def delete(session: Session, name: Sequence[str], force: bool) -> None:
-    """Delete volumes and their contents."""
+def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> None:
+    """Delete volumes and their contents. That cannot be undone."""
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path, body = f"/volumes/{path_part(name)}", {"name": name, "force": force}
+        if may_ask(yes=yes or force):
+            await _confirm_deletion(client, path)
         end_s = time.monotonic() + _LONGEST_STOP_S
         while True:
             try:
@@ -178,6 +183,21 @@ def delete(session: Session, name: Sequence[str], force: bool) -> None:
             await client._pause(_PAUSE_S)
 
     run_for_each(session, name, work)
+
+
+async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
+    """Ask before a volume with data is deleted. Raises click.Abort."""
+    try:
+        row = await client.get(path)
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return confirm("Delete the volume with its data for good?", yes=False)
+    if row["type"] == "local" and row["node_id"] is not None and row.get("status") in (None, "present", "unknown"):
+        size_bytes = await _fetch_usage(client, row)
+        data = "its data" if size_bytes is None else f"its {format_size(size_bytes)} of data"
+        confirm(f"Delete volume {row['namespace']}/{row['name']} with {data} for good?", yes=False)
+    return None
 
 
 async def _is_released(client: AsyncRequests, path: str) -> bool:
@@ -220,17 +240,20 @@ def backup(session: Session, name: str, file: Path, compression: str, passphrase
 @click.option(
     "--passphrase-file", type=click.Path(exists=True, path_type=Path), help="File with the passphrase of the backup."
 )
+@add_yes_option
 @pass_session
-def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None) -> None:
-    """Replace the contents of a volume with the backup FILE.
+def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None, yes: bool) -> None:
+    """Replace the contents of a volume with the backup FILE. `volume undo` takes that back.
 
     If the volume's node is away, the backup is restored on another node. The data on the absent node is not deleted:
     it becomes a kept copy.
     """
     from hivemind.cli.commands.volumes.files import restore_from
 
+    age = f"{file} was written {duration_text(max(1.0, time.time() - file.stat().st_mtime))} ago."
+
     async def send(client: Client) -> Any:
-        await announce_restore(client, name)
+        await announce_loss(client, name, "Restore it?", yes=yes, first=age, node=node)
         return await restore_from(client, name, file, node, passphrase_file)
 
     async def work(client: Client) -> Any:
@@ -241,14 +264,39 @@ def restore(session: Session, name: str, file: Path, node: str | None, passphras
 
 @volume.command()
 @click.argument("name")
+@add_yes_option
 @pass_session
-def reset(session: Session, name: str) -> None:
+def reset(session: Session, name: str, yes: bool) -> None:
     """Go on with an empty volume, if its data is missing.
 
     This also works while the volume's node is away. No data is deleted: data that turns up later is a kept copy.
     """
     path = f"/volumes/{path_part(name)}"
-    show(session.output, session.ask(lambda client: change_own(client, path, lambda: client.post(f"{path}/reset"))))
+
+    async def send(client: AsyncRequests) -> Any:
+        await announce_loss(client, name, "Go on with an empty volume?", yes=yes, by="reset")
+        return await client.post(f"{path}/reset")
+
+    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
+
+
+@volume.command()
+@click.argument("name")
+@add_yes_option
+@pass_session
+def undo(session: Session, name: str, yes: bool) -> None:
+    """Take back the last restore, rollback, reset or folder deploy.
+
+    The volume gets the data that it had before, and its apps restart. Its present data is kept in turn, so a second
+    undo returns to it. `volume kept ls` lists all earlier data, with its size and its end.
+    """
+    path = f"/volumes/{path_part(name)}"
+
+    async def send(client: AsyncRequests) -> Any:
+        preview = await announce_loss(client, name, "Go back to it?", yes=yes, by="undo")
+        return await client.post(f"{path}/undo", {"kept_copy": preview.get("source")})
+
+    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
 
 
 @volume.command()
@@ -283,12 +331,14 @@ def snapshots(session: Session, name: str) -> None:
 @volume.command()
 @click.argument("name")
 @click.argument("snapshot_name")
+@add_yes_option
 @pass_session
-def rollback(session: Session, name: str, snapshot_name: str) -> None:
-    """Restore a volume to the snapshot SNAPSHOT_NAME."""
-    path, body = f"/volumes/{path_part(name)}", {"snapshot": snapshot_name}
+def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None:
+    """Restore a volume to the snapshot SNAPSHOT_NAME. `volume undo` takes that back."""
+    path = f"/volumes/{path_part(name)}"
 
-    async def work(client: AsyncRequests) -> Any:
-        return await change_own(client, path, lambda: copy_data(client, f"{path}/rollback", body))
+    async def send(client: AsyncRequests) -> Any:
+        await announce_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
+        return await copy_data(client, f"{path}/rollback", {"snapshot": snapshot_name})
 
-    show(session.output, session.ask(work))
+    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))

@@ -95,13 +95,14 @@ export function Action(props) {
     setBusy(true);
     setError("");
     try {
-      await run();
+      const answer = /** @type {any} */ (await run());
       setShown(false);
       if (done) note(done);
+      for (const warning of answer?.warnings ?? []) note(warning, { bad: true });
     } catch (problem) {
       const { message } = /** @type {Error} */ (problem);
-      // The user may have closed the dialog, or left the page.
-      if (form.current) setError(message);
+      // The user may have closed the dialog, or left the page. The browser tells of Escape only a frame after it has closed it.
+      if (form.current?.closest("dialog")?.open) setError(message);
       else note(message, { bad: true });
     }
     setBusy(false);

@@ -156,3 +156,16 @@ async def test_routed_packets_are_answered_and_the_address_is_no_source(
             await trio.run_process([*there, sys.executable, "-IS", "-c", client])
         (route,) = json.loads(ip(f"-j route get {'2001:db8:f::99' if ':' in address else '203.0.113.99'}"))
         assert route["prefsrc"] == own_ip
+
+
+@pytest.mark.usefixtures("own_network")
+async def test_an_address_that_a_network_manager_removes_comes_back(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("hivemind.cloud.addresses.links.LOOK_S", 0.05)
+    node = Node(tmp_path)
+    node.create(ADDRESS)
+    async with node.run():
+        for _ in range(2):
+            with trio.fail_after(30):
+                while list_added() != {ADDRESS}:  # noqa: ASYNC110 - the kernel's state
+                    await trio.sleep(0.02)
+            ip(f"address del {ADDRESS}/32 dev lo")

@@ -71,7 +71,7 @@ export function SourceAction({ pipeline, ...action }) {
 export function Sync({ source }) {
   const status = source.last_run?.status;
   if (status === "pending" || status === "running") return html`<${Status} of="syncing" tone="busy" />`;
-  const states = [status === "failed" && ["sync failed", "bad"], source.drifted && ["drifted", "busy"], source.rolled_back && ["rolled back", "busy"]].filter(Boolean);
+  const states = [status === "failed" && ["sync failed", "bad"], source.poll_error && ["unreadable", "bad"], source.drifted && ["drifted", "busy"], source.rolled_back && ["rolled back", "busy"]].filter(Boolean);
   const usual = source.commit_hash ? ["in sync", "good"] : ["not deployed", "quiet"];
   return (states.length ? states : [usual]).map(([of, tone]) => html`<${Status} key=${of} of=${of} tone=${tone} />`);
 }
@@ -96,10 +96,12 @@ export function Source({ stack: { name, source } }) {
       ["Folder", source.path],
       ["Commit", source.commit_hash && html`<code>${shortHash(source.commit_hash)}</code> ${source.commit_message}`],
       ["Deployed", source.deployed_at && html`<${Ago} at=${source.deployed_at} />`],
+      ["Last read", source.seen_at && html`<${Ago} at=${source.seen_at} />`],
       ["Owner", source.owner ?? "a deleted user"],
       ["Last run", run && html`<a href=${to("pipelines", name, `runs/${run.id}`, name)}>#${run.number}</a> <${RunStatus} of=${run.status} /> <code>${shortHash(run.commit_hash)}</code>`],
     ]} />
     ${isOpen && run.message && html`<p class=${run.status === "failed" ? "problem" : "caution"} role="note">${prose(run.message.split("\n")[0])}</p>`}
+    ${source.poll_error && html`<p class="problem" role="note">The repository cannot be read: ${prose(source.poll_error)}</p>`}
     ${!source.has_webhook && !source.poll_interval && html`<p class="caution" role="note">Pushes are not deployed yet. <a href=${to("stacks", name, "file")}>Add a webhook or a polling interval.</a></p>`}
     ${source.drift.length > 0 && html`<${Table} plain label="drift" rows=${source.drift} columns=${DRIFT} id=${(/** @type {any} */ one) => `${one.kind}/${one.name}`} />`}
   <//>`;

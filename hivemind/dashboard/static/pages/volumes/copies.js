@@ -100,7 +100,7 @@ export function EditCopies({ volume }) {
     setBefore(present);
     reset(present);
   };
-  const save = async () => flags.length && noteWarnings(await patch(`/volumes/${part(name)}?namespace=${part(namespace)}`, body));
+  const save = async () => flags.length && patch(`/volumes/${part(name)}?namespace=${part(namespace)}`, body);
   return html`<${Action} needs="PATCH /volumes/{volume_name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["volume", "update", name, ...flags, ...inNamespace(namespace)]} opened=${open} run=${save} done=${`${name} updated`}>
     ${policyFields(form, field)} ${(volume.in_pool || !volume.node_id) && field("size", "Size", { hint: "Such as 10G. Leave empty for no limit." })}
     ${restarts && html`<p class="warning">The data moves into the storage pool, which restarts its apps once.</p>`}

@@ -21,6 +21,7 @@ const COLUMNS = [
   { title: "Size", value: (copy) => copy.bytes, show: (copy) => (copy.bytes === null ? "" : bytes(copy.bytes)), number: true },
   since("Modified", "changed_at"),
   since("Kept", "kept_at"),
+  since("Expires", "expires_at"),
 ];
 const ACTIONS = actions((copy) => html`<${RowActions} copy=${copy} />`);
 const idOf = (/** @type {any} */ copy) => copy.id;
@@ -28,7 +29,7 @@ const idOf = (/** @type {any} */ copy) => copy.id;
 export function KeptCopies() {
   const { rows, error } = useRows("/kept-copies");
   return html`<${Table} label="kept copies" rows=${rows} error=${error} columns=${[...COLUMNS, NAMESPACE, ACTIONS]} id=${idOf}
-    empty=${html`<${Empty} title="No kept copies."><p>Data that a volume no longer uses is listed here until you restore or delete it, such as that on a machine which returns after a restore.</p><//>`} />`;
+    empty=${html`<${Empty} title="No kept copies."><p>Data that a volume no longer uses is listed here: what a restore or a deploy has replaced, and the data on a machine that returns after a failure.</p><//>`} />`;
 }
 
 /** The panel of a volume's page; nothing if the volume has no kept copies. @param {{volume: any}} props */

@@ -3,20 +3,22 @@
 import { download, get, part, post, put, withQuery } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
-import { useLive, useRows } from "../../core/live.js";
+import { useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { actions, code, since } from "../../parts/columns.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action, Delete } from "../../parts/dialog.js";
 import { Field, useFields } from "../../parts/form.js";
-import { Empty, Loading, Problem, Status, prose } from "../../parts/state.js";
+import { Empty, Loading, Problem, Status } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
+import { Loss } from "./losses.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Schedule", value: (one) => one.name },
   { title: "Last backup", value: (one) => one.status, show: (one) => html`<${Status} of=${one.suspended ? "suspended" : one.status} why=${one.status === "failed" ? one.last_error : one.skipped} />` },
   since("Last success", "last_success_at"),
+  { title: "Read back", value: (one) => one.verification, show: (one) => one.verification && html`<${Status} of=${one.verification} />` },
   { title: "Contents", value: (one) => (one.contents === "files" ? "files" : `${one.contents} dump`) },
   code("Cron", "schedule"),
   since("Next backup", "next_backup_at"),
@@ -40,12 +42,6 @@ export function Schedules({ volume, namespace }) {
 /** What happens to the data on a node that is away, after a space; "" if the node is not. @param {any} volume */
 export const restoreNote = (volume) => (volume?.status === "unreachable" ? ` ${volume.message}` : "");
 
-/** @param {{path: string}} props the path of the volume */
-function RestoreNote({ path }) {
-  const text = restoreNote(useLive(path).data).trim();
-  return text && html`<p>${prose(text)}</p>`;
-}
-
 /** @param {{schedule: any}} props */
 function RowActions({ schedule }) {
   const { name, namespace } = schedule;
@@ -53,6 +49,7 @@ function RowActions({ schedule }) {
   const path = `/backup-schedules/${part(name)}`;
   const query = `?namespace=${part(namespace)}`;
   const [backup, setBackup] = useState("");
+  const [shown, setShown] = useState(/** @type {any} */ (null));
   const isDump = backup ? backup.includes(".dump.") : schedule.contents !== "files";
   const save = async () => {
     const chosen = backup || (await get(`${path}/backups${query}`)).backups[0]?.name;
@@ -67,14 +64,15 @@ function RowActions({ schedule }) {
     <${Action} needs="POST /backup-schedules/{name}/run" namespace=${namespace} label="Back up now" disabled=${schedule.status === "running"} run=${() => post(`${path}/run${query}`)} done=${`Backup of ${schedule.volume} started`} />
     <${Action} needs="POST /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${schedule.volume}?`} command=${["volume", "backup-schedule", "restore", name, ...(backup ? [backup] : []), ...where]}
       about=${isDump ? "The dump replaces the data of the running database." : "All files in the volume are replaced by those of the backup. Stop the app that uses it first."} opened=${() => setBackup("")}
-      run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, ...(backup && { backup }) })} done=${`${schedule.volume} restored`}>
-      <${RestoreNote} path=${`/volumes/${part(schedule.volume)}${query}`} />
+      run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, backup: backup || shown?.source, require_undo: shown?.is_kept })} done=${`${schedule.volume} restored`}>
+      <${Loss} name=${schedule.volume} namespace=${namespace} order=${{ schedule: name, backup: backup || undefined }} seen=${setShown} />
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
     <${Action} needs="GET /backup-schedules/{name}/backups/{backup}" namespace=${namespace} label="Get backup" title=${`Download a backup of ${schedule.volume}`}
       command=${["volume", "backup-schedule", "download", name, "FILE", ...(backup ? ["--backup", backup] : []), ...where]} about="The file is compressed, and not encrypted." opened=${() => setBackup("")} run=${save} done="Backup downloaded">
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
+    <${Action} needs="POST /backup-schedules/{name}/verify" namespace=${namespace} label="Verify" disabled=${schedule.verification === "running"} run=${() => post(`${path}/verify${query}`)} done="The newest backup is being read back" />
     <${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label=${schedule.suspended ? "Resume" : "Suspend"} run=${suspend} />
     <${Delete} needs="DELETE /backup-schedules/{name}" namespace=${namespace} what="schedule" name=${name} command=${["volume", "backup-schedule", "delete", name, ...where]}
       about="Existing backups are kept." path=${path + query} />

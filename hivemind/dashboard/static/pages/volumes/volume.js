@@ -16,6 +16,7 @@ import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { Copies, EditCopies, FOLLOW_LAGS, Promote } from "./copies.js";
 import { KeptCopiesOf } from "./kept.js";
+import { Loss, Undo } from "./losses.js";
 import { NewSchedule, Schedules, restoreNote } from "./schedules.js";
 
 /** @param {any} volume */
@@ -90,16 +91,17 @@ function Actions({ volume }) {
   const local = volume.type === "local";
   const used = inUse(volume);
   return html`
-    ${local && !volume.snapshot && html`<${Promote} volume=${volume} /><${EditCopies} volume=${volume} />`}
+    ${local && !volume.snapshot && html`<${Undo} volume=${volume} /><${Promote} volume=${volume} /><${EditCopies} volume=${volume} />`}
     ${local &&
     html`<${Action} needs="GET /volumes/{volume_name}/backup" namespace=${namespace} label="Download" title=${`Download ${name}`} command=${["volume", "backup", name, `${name}.backup`, ...where]}
         about="Downloads its files as a compressed tar archive, even while an app uses it. For a database, a dump may be safer." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} downloaded`} />
       <${Action} needs="PUT /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${name} from a file?`} command=${["volume", "restore", name, file?.name ?? "FILE", ...where]}
-        about=${prose(`${(volume.status !== "missing" && used) || "All files in the volume are replaced by those of the backup."}${restoreNote(volume)}`)} opened=${() => setFile(null)}
+        about=${prose(`${(volume.status !== "missing" && used) || "All files in the volume are replaced by those of the backup."}`)} opened=${() => setFile(null)}
         run=${async () => {
           if (!file) throw new Error("Choose a file.");
           await sendFile("PUT", `${path}/restore${query}`, file);
         }} done=${`${name} restored`}>
+        <${Loss} name=${name} namespace=${namespace} order=${{}} />
         <div class="field"><label for="backup-file">Backup</label><input id="backup-file" type="file" onChange=${(/** @type {any} */ event) => setFile(event.target.files[0] ?? null)} /></div>
       <//>
       ${["missing", "unreachable"].includes(volume.status) &&
@@ -138,7 +140,9 @@ function Snapshots({ volume }) {
     since("Created", "created_at"),
     rowActions(
       (one) => html`<${Action} needs="POST /volumes/{volume_name}/rollback" namespace=${namespace} label="Restore" title=${`Restore ${name} from ${one.name}?`} command=${["volume", "rollback", name, one.name, ...where]}
-          about=${used || "The volume returns to the state of the snapshot. Later changes are lost."} run=${() => post(`${path}/rollback${query}`, { snapshot: one.name })} done=${`${name} restored`} />
+          about=${used} run=${() => post(`${path}/rollback${query}`, { snapshot: one.name })} done=${`${name} restored`}>
+          <${Loss} name=${name} namespace=${namespace} order=${{ by: "rollback", snapshot: one.name }} />
+        <//>
         <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} what="snapshot" name=${one.name} command=${["volume", "delete", one.name, ...where]}
           about="The volume is not affected." path=${`/volumes/${part(one.name)}${query}`} />`,
     ),

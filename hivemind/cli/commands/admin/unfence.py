@@ -1,0 +1,43 @@
+"""``hivemind admin unfence``: lets a writer serve while the cluster has no leader."""
+
+from __future__ import annotations
+
+import sys
+import time
+from pathlib import Path
+
+import click
+
+from hivemind.cli.commands.admin.files import make_data_dir_option, report_problems
+
+_WAIT_S, _POLL_S = 10.0, 0.1
+
+
+@click.command()
+@make_data_dir_option("--data-dir", "data_dir", required=True, text="Data directory of this machine's running node.")
+def unfence(data_dir: Path) -> None:
+    """Let this node's volumes with copies serve again, although it reaches neither a leader nor the copies.
+
+    Run it on the writer's machine, and only if you know that the other machines are off. If they are only cut off, they
+    promote a copy, and two databases take writes. The order ends as soon as a leader answers.
+    """
+    from runtime.volumes.fence.override import OverrideFile
+
+    if sys.stdin.isatty():
+        click.confirm("If the other machines still run, two writers will answer. Are they off?", abort=True)
+    order = OverrideFile(data_dir)
+    with report_problems():
+        order.asked.touch()
+        try:
+            until_s = time.monotonic() + _WAIT_S
+            while order.asked.exists() and time.monotonic() < until_s:
+                time.sleep(_POLL_S)
+        finally:
+            # It must not take effect in a later outage.
+            order.asked.unlink(missing_ok=True)
+        if not order.taken.exists():
+            raise click.ClickException(
+                f"nothing was changed: the daemon of {data_dir} has a leader, writes no volume with a fence,"
+                " or does not run"
+            )
+    click.echo("The volumes of this node serve without leases until a leader answers.")

@@ -1,0 +1,133 @@
+"""Compares this node's clock with those of the voters, and keeps an alert raised while it is wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.clock import SETTLED_S, Clock, Reading
+from consensus.log.features import COMPARED_AGES
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.quantity import duration_text
+from consensus.replica.attempts import try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from hivemind.orchestrator.alerts import Problem, match_alert
+from runtime.node.time_service import is_synchronised
+from runtime.peers.channel import PeerChannel
+from runtime.peers.errors import PeerError
+
+log = structlog.get_logger()
+
+SERVICE = "node.clock"
+PERIOD_S = 30.0
+LOOK_S = 2.0
+"""The period while the clock is wrong, or no majority has confirmed it since the start."""
+_TIMEOUT_S = 1.0
+_MOST_ASKED = 5
+
+
+class ClockWatch:
+    """`list_peers` returns the nodes to ask: the leader, if one is known, then the voters, then others."""
+
+    def __init__(
+        self,
+        node_id: str,
+        clock: Clock,
+        channel: PeerChannel,
+        fsm: StateMachine,
+        proposer: Proposer,
+        list_peers: Callable[[], Sequence[str]],
+    ) -> None:
+        self._node_id = node_id
+        self._clock = clock
+        self._channel = channel
+        self._fsm = fsm
+        self._proposer = proposer
+        self._list_peers = list_peers
+        self._was_synchronised = is_synchronised()
+        channel.serve(SERVICE, self._serve)
+
+    async def _serve(self, peer: str, body: Any) -> Any:
+        return msgspec.to_builtins(self._clock.read())
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with trio.open_nursery() as nursery:
+            # Apart, because a proposal may wait long for a leader.
+            nursery.start_soon(self._keep_alert)
+            began_s = compared_s = trio.current_time()
+            while True:
+                await trio.sleep(LOOK_S)
+                now_s = trio.current_time()
+                is_new = not self._clock.is_confirmed and now_s < began_s + SETTLED_S
+                if is_new or self._clock.error_s or now_s >= compared_s + PERIOD_S:
+                    await self.compare()
+                    compared_s = now_s
+
+    async def compare(self) -> None:
+        """Ask other nodes for their time once, which takes two seconds at most."""
+        if not self._was_synchronised and is_synchronised():
+            self._was_synchronised = True
+            self._clock.now_s()
+            self._clock.follow_machine()
+        peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MOST_ASKED]
+        # Hundreds of nodes must not open connections to all voters twice a minute.
+        if self._clock.is_confirmed and any(map(self._clock.confirm, await self._ask(peers[:1]))):
+            return
+        self._clock.compare(await self._ask(peers))
+
+    async def _ask(self, peers: Sequence[str]) -> list[Reading]:
+        answers: list[tuple[float, Reading]] = []
+
+        async def ask(node_id: str) -> None:
+            asked_s = trio.current_time()
+            try:
+                reading = msgspec.convert(
+                    await self._channel.call(node_id, SERVICE, None, timeout_s=_TIMEOUT_S), Reading
+                )
+            except (PeerError, msgspec.ValidationError) as error:
+                log.debug("clock_not_read", node=node_id, reason=str(error))
+                return
+            # This process may have been stopped while the answer waited.
+            if trio.current_time() - asked_s <= 2 * _TIMEOUT_S:
+                answers.append((trio.current_time(), reading))
+
+        async with trio.open_nursery() as nursery:
+            for node_id in peers:
+                nursery.start_soon(ask, node_id)
+        ages = ((trio.current_time() - at_s, reading) for at_s, reading in answers)
+        return [replace(each, machine_s=each.machine_s + age_s, agreed_s=each.agreed_s + age_s) for age_s, each in ages]
+
+    async def _keep_alert(self) -> None:
+        logged = False
+        while True:
+            await trio.sleep(LOOK_S)
+            state, error_s = self._fsm.state, self._clock.error_s
+            if bool(error_s) != logged:
+                logged = not logged
+                log.warning("clock_wrong" if logged else "clock_right_again", ahead_s=round(error_s))
+            if state.feature_level >= COMPARED_AGES and self._node_id in state.nodes:
+                problem = describe_error(self._node_id, self._clock.read()) if error_s else None
+                alert = match_alert(
+                    state, AlertKind.CLOCK_WRONG, self._node_id, problem, self._clock.now_s(), refresh=False
+                )
+                await try_commands(self._proposer, alert)
+
+
+def describe_error(node_id: str, reading: Reading) -> Problem:
+    """Return the alert about a clock that its daemon does not follow."""
+    error_s = reading.machine_s - reading.agreed_s
+    way = "ahead" if error_s > 0 else "behind"
+    headline = f"the clock of node {node_id} is {way}"
+    source = "the time of the other nodes" if reading.is_confirmed else "the time that it had before, or another node's"
+    message = (
+        f"{headline} by {duration_text(abs(error_s))}: its daemon goes by {source}, but its containers do not."
+        " Set the clock, and turn on a time service there, as with `timedatectl set-ntp true`"
+    )
+    return Problem(Severity.WARNING, f"node/{node_id}", message, headline)

@@ -1,0 +1,27 @@
+"""Tells the cluster of the nodes whose log, as the leader has seen, went back to an earlier state."""
+
+from __future__ import annotations
+
+import structlog
+import trio
+
+from consensus.commands import ReportReversion
+from consensus.log.features import COMPARED_AGES
+from consensus.raft import RaftNode
+from consensus.replica.attempts import insist
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+
+log = structlog.get_logger()
+
+_LOOK_S = 2.0
+
+
+async def report_reversions(raft: RaftNode, fsm: StateMachine, proposer: Proposer) -> None:
+    """Run until cancelled."""
+    while True:
+        await trio.sleep(_LOOK_S)
+        for node_id, evidence in raft.take_reversions().items():
+            log.warning("node_went_back", node=node_id, evidence=evidence)
+            if fsm.state.feature_level >= COMPARED_AGES:
+                await insist(proposer, ReportReversion(node_id, evidence))

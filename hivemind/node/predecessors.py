@@ -1,0 +1,61 @@
+"""Ends the HAProxy and the keepalived that an earlier node has left on this machine, before a new node starts.
+
+Both outlive their daemon on purpose, and would keep the ports of the domains and the floating addresses.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import structlog
+import trio
+
+from hivemind.node.lockfile import daemon_of
+from runtime.addresses import remains, vrrp
+from runtime.data_mounts.memory_folder import MemoryFolder, folder_of_node, usual_path
+from runtime.proxy.haproxy import Haproxy
+
+log = structlog.get_logger()
+
+_SILENT_S = 10.0
+"""A running daemon writes the lease of its addresses every second."""
+
+
+async def end_predecessors(data_dir: Path, cluster_id: str, node_id: str, previous_cluster: str) -> None:
+    """End the programs of the nodes that had `data_dir`, and of stopped nodes of `previous_cluster`, if one is given.
+
+    Other nodes on this machine may only be restarting, so theirs stay. Errors are logged.
+    """
+    own = folder_of_node(cluster_id, f"proxy-{node_id}").path
+    try:
+        for folder in await trio.to_thread.run_sync(_list_folders, "????????????-proxy-*"):
+            cluster, _, name = folder.name.split("-", 2)
+            proxy = Haproxy(folder, Path())
+            requests = None if folder == own else proxy.find_log()
+            if requests is not None and _is_replaced(requests, data_dir, is_restored=cluster == previous_cluster[:12]):
+                log.info("earlier_node_ended", cluster=cluster, node=name)
+                await remains.remove_all(remains.find_folder(cluster, name))
+                await proxy.stop(at_once=True)
+                await trio.to_thread.run_sync(MemoryFolder(folder).remove)
+        pattern = f"{previous_cluster[:12]}-addresses-*"
+        for folder in await trio.to_thread.run_sync(_list_folders, pattern) if previous_cluster else ():
+            if await trio.to_thread.run_sync(_is_abandoned, folder):
+                await remains.remove_all(MemoryFolder(folder))
+    except OSError as error:
+        log.warning("earlier_node_not_ended", reason=str(error))
+
+
+def _list_folders(pattern: str) -> list[Path]:
+    return sorted(usual_path("").glob(pattern))
+
+
+def _is_replaced(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
+    """`requests` is the access log of a proxy, which lies two levels below the data directory of its node."""
+    former = requests.parent.parent
+    return former == data_dir.resolve() or (is_restored and daemon_of(former) is None)
+
+
+def _is_abandoned(folder: Path) -> bool:
+    lease = folder / vrrp.LEASE_FILE
+    return lease.exists() and time.time() - lease.stat().st_mtime > _SILENT_S

@@ -1,0 +1,20 @@
+"""Ends the copies that were kept to undo a restore or a deploy, once their time is over or their room is needed."""
+
+from __future__ import annotations
+
+import math
+
+from consensus.commands import ExpireKeptCopy
+from consensus.queries.undo import compute_end_s, list_surplus, may_expire
+from consensus.store.state import State
+
+
+def plan(state: State, wall_s: float) -> tuple[list[ExpireKeptCopy], float]:
+    """Return the decisions, and when to look again although nothing changes. Times are in Unix seconds."""
+    ends_s = {copy.id: compute_end_s(state, copy) for copy in state.kept_copies.values() if may_expire(state, copy)}
+    if not ends_s:
+        return [], math.inf
+    over = {key for key, end_s in ends_s.items() if end_s <= wall_s}
+    over.update(copy.id for copy in list_surplus(state) if copy.id in ends_s)
+    due_s = min((end_s for key, end_s in ends_s.items() if key not in over), default=math.inf)
+    return [ExpireKeptCopy(key) for key in sorted(over)], due_s
