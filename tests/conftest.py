@@ -20,6 +20,7 @@ from consensus.replica.fingerprint import encode_row
 from tests.lab.lab import why_no_lab
 from tests.support.browser import why_no_browser
 from tests.support.cluster import Cluster
+from tests.support.debian_programs import link_program
 from tests.support.engine_api import EngineApi
 from tests.support.garbage import RareCollections
 from tests.support.gitea import Gitea, run_gitea, why_no_gitea
@@ -92,6 +93,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--require-all", "--require-docker", action="store_true", help="fail if chosen tests cannot run on this machine"
     )
+    parser.addoption("--programs-of", metavar="SUITE", help="use the HAProxy and the keepalived of this Debian suite")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -165,6 +167,17 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> _ByPlace:
 
 
 # ---- fixtures
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _use_programs_of_suite(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        if suite := request.config.getoption("--programs-of"):
+            folder = tmp_path_factory.mktemp("programs")
+            for name in ("haproxy", "keepalived"):
+                link_program(suite, name, folder)
+            patch.setenv("PATH", str(folder), prepend=":")
+        yield
 
 
 @pytest.fixture(autouse=True, scope="session")

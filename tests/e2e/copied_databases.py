@@ -10,6 +10,7 @@ with open_site(folder) as site:
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
@@ -70,6 +71,21 @@ def remove_pools(folder: Path) -> None:
     """pytest keeps the folders of its last runs, and pools have gigabytes."""
     for file in folder.glob("*/*/pool.img"):
         file.unlink()
+
+
+def fill(directory: Path) -> Path:
+    """Take all free space of a file system, and return the file that has it."""
+    file = directory / "ballast"
+    with file.open("ab", buffering=0) as ballast:
+        size = 1 << 28
+        while size >= 4096:
+            try:
+                os.posix_fallocate(ballast.fileno(), file.stat().st_size, size)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                size //= 2
+    return file
 
 
 def enter_netns(name: str) -> None:
@@ -178,15 +194,13 @@ class Site:
         return Path(f"/proc/{self.cluster.node(number).host.init_pid()}/root{path}")
 
     def cut_power(self, number: int) -> None:
-        """Turn a host off without a last packet. Its network namespace would otherwise go on to refuse connections."""
+        """Turn a host off, so that its pool loses what was not written."""
         self.away.add(number)
         node = self.cluster.node(number)
         node.host.pause("host")
-        node.host.cut()
         node.host.cut_power(node.data_dir)
 
     def boot(self, number: int) -> None:
-        self.cluster.node(number).host.heal()
         self.cluster.restart_host(number)
 
     def power_on(self, *numbers: int) -> None:

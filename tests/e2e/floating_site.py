@@ -39,7 +39,7 @@ _STEADY_S = 3.0
 
 @contextmanager
 def open_floating_site(
-    folder: Path, *, hosts: int, binds_one: bool = False, images: Sequence[bytes] = ()
+    folder: Path, *, hosts: int, binds_one: bool = False, images: Sequence[bytes] = (), options: Sequence[str] = ()
 ) -> Iterator[FloatingSite]:
     """Start a lab with IPv6 and a cluster on it. With `binds_one`, each daemon listens only at its host's address."""
     with ExitStack() as stack:
@@ -48,7 +48,7 @@ def open_floating_site(
         for archive in images:
             for host in lab.hosts:
                 host.engine.load_image(archive)
-        cluster = LabCluster(lab, data_dir=folder)
+        cluster = LabCluster(lab, data_dir=folder, options=options)
         for node in cluster.nodes if binds_one else ():
             node.argv += ["--bind", node.address]
         stack.enter_context(cluster)
@@ -90,7 +90,10 @@ class FloatingSite(Site):
 
     def cut_power(self, number: int) -> None:
         super().cut_power(number)
-        # The lab keeps a host's network card over a power cut.
+        self.clear_addresses(number)
+
+    def clear_addresses(self, number: int) -> None:
+        """The lab keeps a host's network card over a power cut."""
         for address in (self.address4, self.address6):
             in_netns(self._netns(number), ["ip", "address", "flush", "dev", "eth0", "to", address])
 

@@ -101,7 +101,7 @@ def test_a_stack_keeps_its_data(cluster: LabCluster, tmp_path: Path) -> None:
 def test_a_lost_node_keeps_the_data_that_its_replica_left(cluster: LabCluster) -> None:
     run = command_line(cluster, 1)
     app = ("--name", "cache", "--image", "redis:local", "--node-affinity", f"node.id != {cluster.node(1).name}")
-    assert "anonymous volume" in run("deploy", *app).output
+    assert "anonymous volume" in run("deploy", *app, "--reschedule-after", "5s").output
 
     def redis(*command: str, on: list[int] | None = None) -> str:
         (container,) = cluster.wait_running(1, "cache", 1, on=on)

@@ -106,6 +106,14 @@ def _check(cluster, figure):
     figure(f"a daemon renewed its lease {time.monotonic() - began_s:.1f} s after its start")
     cluster.wait_ready(cluster.numbers)
     wait(lambda: is_protected(node.number), "the copy")
+    # The lease from the stop may still count. When that ends, a copy from before the stop is beyond `max_loss`.
+    ready_s = time.monotonic()
+
+    def has_new_round():
+        lags = [each["lag_s"] for each in read_replication(node.number)["copies"] if each["lag_s"] is not None]
+        return lags and max(lags) < time.monotonic() - ready_s
+
+    wait(has_new_round, "a round of the new daemon")
     assert started == {name: each["State"]["StartedAt"] for name, each in list_running(node).items()}
 
     # A frozen daemon is fenced before its successor answers, and stays so.

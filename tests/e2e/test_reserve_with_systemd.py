@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from runtime.engine.reserve import SLICE
 from tests.e2e.installing import build_package
 from tests.e2e.test_bare_machines import login
 from tests.e2e.test_reserve import HOG, HOST_BYTES, HOST_PIDS
+from tests.lab.commands import LabError
 from tests.lab.debian import DebianLab, Machine
 from tests.support.images import write_busybox_archive
 from tests.support.waiting import wait_until
@@ -60,3 +62,35 @@ def test_systemd_keeps_the_limits(tmp_path: Path) -> None:
         machine.shell(f"hivemind run --name hog --restart no busybox:local {' '.join(HOG)}", check=False)
         wait_until(lambda: "the node ran out of memory" in machine.shell("hivemind ps -a"), 300, poll_s=1)
         assert machine.shell("systemctl show -P NRestarts hivemind") == "0"
+
+
+def test_a_reboot_stops_containers_after_the_daemon_and_with_their_own_signals(tmp_path: Path) -> None:
+    package, archive = build_package(), write_busybox_archive(tmp_path)
+    traps = "; ".join(f'trap "echo {name} >> /out/order; exit" {name}' for name in ("INT", "TERM"))
+    # The daemon's stop takes a while, as with a handover.
+    slow_stop = "[Service]\nExecStopPost=/bin/sh -c 'sleep 3; echo daemon >> /srv/order'"
+    slow_stop += "\nExecStopPost=/bin/sh -c 'systemctl list-jobs --no-legend --full hivemind.service >> /srv/jobs'"
+    with DebianLab(1) as lab:
+        machine = lab.machine(1)
+        for file in (package, archive):
+            machine.copy(file, "/root")
+        machine.shell(f"apt-get install -y docker.io ./{package.name} && docker load -i {archive.name}")
+        use_driver(machine, "systemd")
+        machine.shell("mkdir /etc/systemd/system/hivemind.service.d")
+        machine.shell(f"echo {shlex.quote(slow_stop)} > /etc/systemd/system/hivemind.service.d/slow.conf")
+        machine.shell("hivemind admin install-service")
+        machine.shell(login(machine))
+        program = shlex.quote(f"{traps}; while :; do sleep 0.1; done")
+        machine.shell(f"hivemind run --name web --stop-signal SIGINT -v /srv:/out busybox:local sh -c {program}")
+        wait_for_parent(machine, SLICE)
+
+        machine.shell("systemctl reboot", check=False)
+        wait_until(lambda: machine.boots == 2, 300, "the reboot", poll_s=1)
+        order = wait_until(lambda: machine.shell("cat /srv/order", check=False), 60, "the file", errors=(LabError,))
+        assert order.split() == ["daemon", "INT"]
+
+        # By this column the daemon tells a restart from a stop, before which it hands its volumes over.
+        machine.shell(
+            "systemctl start hivemind && rm /srv/jobs && systemctl restart hivemind && systemctl stop hivemind"
+        )
+        assert [line.split()[2] for line in machine.shell("cat /srv/jobs").splitlines()] == ["restart", "stop"]

@@ -31,7 +31,9 @@ def cluster(lab: Lab, clusters: Clusters, tmp_path: Path) -> Iterator[LabCluster
         yield running
 
 
-def test_the_network_and_the_domains_work_as_before(cluster: LabCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("reboots", [True, False])
+def test_the_network_and_the_domains_work_as_before(cluster: LabCluster, tmp_path: Path, reboots: bool) -> None:
+    """Without a reboot, the old nodes' HAProxy still has the ports."""
     first, backup = cluster.node(1), str(tmp_path / "cluster.backup")
 
     def run(*words: str) -> str:
@@ -52,10 +54,13 @@ def test_the_network_and_the_domains_work_as_before(cluster: LabCluster, tmp_pat
     shutil.copytree(first.data_dir / "identity", tmp_path / "keys/identity")
 
     for node in map(cluster.node, cluster.numbers):
-        node.host.kill_host()
+        if reboots:
+            node.host.kill_host()
+            node.host.start_host()
+            node.host.start_engine()
+        else:
+            node.sigterm()
         shutil.rmtree(node.data_dir)
-        node.host.start_host()
-        node.host.start_engine()
         node.host.docker("rm", "-f", *node.host.docker("ps", "-aq", "--filter", "label=hivemind.cluster").split())
     options = ("--data-dir", str(first.data_dir), "--key-from", str(tmp_path / "keys"), "--name", first.name)
     assert "10.94.0.0/16, services 10.95.0.0/16, encryption wireguard" in run("admin", "restore", backup, *options)

@@ -6,7 +6,6 @@ two writers never answered.
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 from collections.abc import Callable, Iterator
@@ -16,7 +15,7 @@ from statistics import median
 
 import pytest
 
-from tests.e2e.copied_databases import NOT_YET, WAIT_S, Load, Outcome, Site, open_site, why_no_databases
+from tests.e2e.copied_databases import NOT_YET, WAIT_S, Load, Outcome, Site, fill, open_site, why_no_databases
 from tests.support.waiting import wait_until
 
 POWER_CUTS = int(os.environ.get("HIVEMIND_POWER_CUTS", "20"))
@@ -266,21 +265,6 @@ def test_a_power_cut_loses_only_what_was_not_synced(site: Site) -> None:
         load.wait_rows()
         load.settle("power cut without copies")
     assert (site.find_data(loads[1].database) / "file").read_bytes() == b"synced"
-
-
-def fill(directory: Path) -> Path:
-    """Take all free space of a file system, and return the file that has it."""
-    file = directory / "ballast"
-    with file.open("ab", buffering=0) as ballast:
-        size = 1 << 28
-        while size >= 4096:
-            try:
-                os.posix_fallocate(ballast.fileno(), file.stat().st_size, size)
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-                size //= 2
-    return file
 
 
 def test_full_disks(tmp_path: Path) -> None:

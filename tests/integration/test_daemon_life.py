@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -235,6 +236,18 @@ class TestLeaving:
             assert [volume["name"] for volume in volumes] == ["after", "before"]
         assert status(two, 2)["voters"] == [two.node(2).name]
 
+    def test_of_two_leaves_at_once_one_is_refused_or_given_up(self, two: Cluster) -> None:
+        app = Sleeper("stays")
+        deploy(two, 1, app.body(2))
+        with ThreadPoolExecutor(2) as threads:
+            list(threads.map(lambda number: two.cli(number, "leave", "--yes"), (1, 2)))
+
+        def find_keeper() -> int:
+            nodes = [node for node in two.nodes if node.is_running() and node.name in two.ready_nodes(node.number)]
+            return nodes[0].number if nodes else 0
+
+        wait_running(two, wait_until(find_keeper, 60, "a node that stays", errors=NOT_YET), app.name, 2)
+
     @pytest.fixture
     def four(self, tmp_path: Path) -> Iterator[Cluster]:
         with Cluster(data_dir=tmp_path, nodes=4) as cluster:
@@ -265,6 +278,7 @@ class TestLeaving:
             with four.client(others[0], timeout_s=30) as client:
                 assert client.post("/api/volumes/create", json={"name": f"after-{who}"}).status_code == 201
             assert not (gone.data_dir / "identity").exists()
+            assert not list(gone.data_dir.glob("raft/*"))
 
 
 def wait_gone(cluster: Cluster, number: int, gone: Node) -> None:

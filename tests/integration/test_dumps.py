@@ -5,6 +5,8 @@ from __future__ import annotations
 import gzip
 from pathlib import Path
 
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.reader import Reader
 from tests.support.apps import deploy, wait_running
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster
@@ -43,3 +45,19 @@ def test_dumps_follow_the_app_to_another_node(three: Cluster, tmp_path: Path) ->
     assert three.node(3).name in do(*schedule, "info", "dumped")
     assert "backup-failed" not in do("alert", "ls")
     do("rm", "dumped")
+
+
+def test_the_page_on_undoing(three: Cluster, tmp_path: Path) -> None:
+    given = """
+        hivemind run --name db -v data:/data -n shop hivemind/whoami
+        hivemind wait db -n shop
+        hivemind volume backup data empty.backup -n shop
+        hivemind exec db -n shop -- touch data/order
+        hivemind stop db -n shop
+        hivemind volume restore data empty.backup -n shop
+        hivemind start db -n shop
+    """
+    Reader(three, tmp_path, {}).follow(*pages(["undo"]), given)
+    wait_until(
+        lambda: three.cli(1, "exec", "db", "-n", "shop", "--", "ls", "data/order").returncode == 0, 30, "the file"
+    )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 
 import httpx2
@@ -120,6 +121,17 @@ def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
     first = site.get_app("shop", "web")
     assert site.list_apps("shop") == ["db", "web"]
     assert (first["status"], first["env"]) == ("running", {"GREETING": "", "PASSWORD": "s3cret-word"})
+
+    hook = site.ask("POST", "/cicd/pipelines/shop/webhook")
+
+    def is_built(path):
+        commit = {"id": site.git.push("A change", {path: "again"}), "modified": [path]}
+        body = json.dumps({"ref": "refs/heads/main", "after": commit["id"], "commits": [commit]})
+        headers = {"X-Gitlab-Token": hook["secret"], "X-Gitlab-Event": "Push Hook", "Content-Type": "application/json"}
+        return bool(site.client.post(hook["path"], content=body, headers=headers).json()["data"].get("run_id"))
+
+    assert [is_built("shared/other"), is_built("shared/motd")] == [False, True]
+    site.deploy("shop", {"README": "after that run"})
 
     def list_replicas():
         return [each["id"] for each in site.get_app("shop", "web")["containers"] if each["status"] == "running"]

@@ -23,6 +23,7 @@ IMAGES = {
     "nginx:1.27": "hivemind/whoami:2",
     "nginx:1.28": "hivemind/whoami:3",
     "postgres": "hivemind/whoami",
+    "postgres:18": "hivemind/whoami",
 }
 """The engine has no others."""
 PROGRAMS = {

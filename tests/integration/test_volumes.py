@@ -22,6 +22,7 @@ from typing import Any
 
 import pytest
 
+from consensus.model.copy_record import copy_id
 from hivemind.terminal.remarks import Exit
 from runtime.volumes.sealing import MAGIC
 from tests.support.apps import containers, deploy, wait_running
@@ -42,11 +43,18 @@ def cli(cluster: Cluster, number: int, *arguments: str) -> Any:
     return json.loads(done.stdout)
 
 
+def list_directories(cluster: Cluster, name: str) -> list[Path]:
+    """The directories of a volume in the process engines of all nodes, without the data that is kept for an undo."""
+    number = next(node.number for node in cluster.nodes if node.is_running())
+    kept = {each["id"] for each in get(cluster, number, "/kept-copies?consistent=true")["kept_copies"]}
+    found = cluster.data_dir.glob(f"*/engine/volumes/*-{name}-{'?' * 16}/data")
+    return [path for path in found if copy_id(path.parent.name) not in kept]
+
+
 def directory_of(cluster: Cluster, name: str) -> Path:
-    """The directory of a volume in the process engine, on the only node that has it."""
-    found = list(cluster.data_dir.glob(f"*/engine/volumes/*-{name}-{'?' * 16}/data"))
-    assert len(found) == 1, found
-    return found[0]
+    """The directory of a volume, on the only node that has it."""
+    (found,) = list_directories(cluster, name)
+    return found
 
 
 def schedule_of(cluster: Cluster, number: int, name: str) -> Any:
@@ -169,8 +177,8 @@ def test_an_interrupted_restore_changes_nothing(three: Cluster, tmp_path: Path, 
 
 
 def _halves(volume: Path) -> list[Path]:
-    """Directories of unfinished restores."""
-    return list(volume.parent.glob(".hivemind-new-*"))
+    """The copies that unfinished restores fill, for a volume that was never restored."""
+    return [each for each in volume.parents[1].glob(f"{volume.parent.name[:-16]}*") if each != volume.parent]
 
 
 @pytest.mark.lab
@@ -184,24 +192,26 @@ def test_a_restore_to_a_full_disk_changes_nothing(three: Cluster, tmp_path: Path
     with tarfile.open(small, "w:gz") as tar:
         tar.add(__file__, "this")
     volume = directory_of(three, name)
-    with _on_small_disk(volume, size + size // 2):
+    with _on_small_disk(volume.parents[1], size // 2):
         for number in (1, 2, 3) if size == BAR_BYTES else (2,):
             refused = three.cli(number, "volume", "restore", name, str(archive), timeout_s=240)
             assert (refused.returncode, f"no room on disk for volume '{name}'" in refused.stderr) == (1, True), refused
-            assert not _halves(volume)
+            wait_until(lambda: not _halves(volume), 20, "nothing half restored is left")
             assert digest(volume) == before
         assert cli(three, 2, "volume", "restore", name, str(small))["files"] == 1, "what fits is restored"
 
 
 @contextmanager
-def _on_small_disk(volume: Path, size_bytes: int) -> Iterator[None]:
-    """Puts the volume on a file system of this size. Its content there is lost at the end."""
-    aside = volume.parent.with_name(f"{volume.parent.name}-aside")
-    volume.parent.rename(aside)
-    with small_disk(volume.parent, size_bytes):
-        subprocess.run(["cp", "-a", f"{aside}/.", volume.parent], check=True)
+def _on_small_disk(folder: Path, free_bytes: int) -> Iterator[None]:
+    """Puts an engine's volumes on a file system with so much room."""
+    aside = folder.with_name("aside")
+    folder.rename(aside)
+    used_bytes = sum(path.lstat().st_blocks * 512 for path in aside.rglob("*"))
+    with small_disk(folder, used_bytes + free_bytes):
+        subprocess.run(["cp", "-a", f"{aside}/.", folder], check=True)
         yield
-    aside.rename(volume.parent)
+        subprocess.run(["cp", "-a", f"{folder}/.", aside], check=True)
+    aside.rename(folder)
 
 
 def test_copies_and_moves(three: Cluster) -> None:
@@ -218,7 +228,7 @@ def test_copies_and_moves(three: Cluster) -> None:
     assert cli(three, 1, "volume", "move", "travels", target.name)["node_id"] == target.name
 
     def only_there() -> bool:
-        found = list(three.data_dir.glob("*/engine/volumes/*-travels-*/data"))
+        found = list_directories(three, "travels")
         return [path.relative_to(three.data_dir).parts[0] for path in found] == [target.name]
 
     wait_until(only_there, 20, "the old node has removed it")

@@ -59,12 +59,14 @@ class Host:
         self.release = release
         self._first: subprocess.Popen[bytes] | None = None
         self._processes: list[HostProcess] = []
+        self._is_cut = False
 
     # ---- power
 
     def start_host(self) -> None:
         """Powers the host on: starts its init process, but no engine. Raises LabError."""
         self._switch.boot(self.number)
+        self._switch.set_port(self.number, up=not self._is_cut)
         for disk in _DISKS:
             (self.folder / disk).mkdir(parents=True, exist_ok=True)
         run(["mount", "-t", "tmpfs", "-o", "mode=755", self._switch.netns(self.number), self.folder / "run"])
@@ -97,7 +99,12 @@ class Host:
         wait_for(booted, _INIT_TIMEOUT_S, f"init of {self.name}")
 
     def kill_host(self) -> None:
-        """Powers the host off: kills all of its processes. The disks are kept."""
+        """Powers the host off without a last packet: kills all of its processes. The disks are kept.
+
+        With the link up, the kernel would close their connections, and go on to refuse new ones.
+        """
+        if self._switch.has_port(self.number):
+            self._switch.set_port(self.number, up=False)
         self.resume()
         init = self.init_pid()
         if init is not None:
@@ -263,10 +270,12 @@ class Host:
 
     def cut(self) -> None:
         """Disconnects the host from the network."""
+        self._is_cut = True
         self._switch.set_port(self.number, up=False)
 
     def heal(self) -> None:
         """Connects the host to the network again."""
+        self._is_cut = False
         self._switch.set_port(self.number, up=True)
 
     def reload_firewall(self) -> None:

@@ -177,6 +177,9 @@ class Switch:
         run(["ip", "link", "del", self._cable], check=False)
         run(["ip", "netns", "del", self.place.switch], check=False)
 
+    def has_port(self, number: int) -> bool:
+        return bool(in_netns(self.place.switch, ["ip", "-o", "link", "show", f"p{number}"], check=False).strip())
+
     def set_port(self, number: int, up: bool) -> None:
         in_netns(self.place.switch, ["ip", "link", "set", f"p{number}", "up" if up else "down"])
 

@@ -51,11 +51,11 @@ class GitServer:
     CERTIFICATE = "certificate.pem"
     MOVED = "/moved"
 
-    def __init__(self, folder: Path, *, login: str = "", address: str = "127.0.0.1") -> None:
+    def __init__(self, folder: Path, *, login: str = "", address: str = "127.0.0.1", hashes: str = "sha1") -> None:
         name = secrets.token_hex(4)
         self._bare, self._work = folder / f"{name}.git", folder / name
-        self._git(folder, "init", "--quiet", "--bare", "-b", "main", str(self._bare))
-        self._git(folder, "init", "--quiet", "-b", "main", str(self._work))
+        self._git(folder, "init", "--quiet", "--bare", f"--object-format={hashes}", "-b", "main", str(self._bare))
+        self._git(folder, "init", "--quiet", f"--object-format={hashes}", "-b", "main", str(self._work))
         self.certificate = folder / self.CERTIFICATE
         key = folder / "key.pem"
         if not key.exists():

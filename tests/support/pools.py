@@ -73,3 +73,8 @@ class PoolMaker:
     def closed(self, growth: Growth = SMALL) -> StoragePool:
         self._count += 1
         return self._stack.enter_context(small_pool(self._folder / f"pool-{self._count}", growth))
+
+
+def unmount_pool(directory: Path) -> None:
+    """Unmount the pool in `directory` with all of its writes, so that its file can be copied or replaced."""
+    subprocess.run(["umount", StoragePool(directory).root], check=True)

@@ -61,6 +61,7 @@ if [ ! -d /var/lib/mysql/mysql ]; then
   "$@" --skip-networking &
   until mariadb -e '' 2>/dev/null; do sleep 0.2; done
   if [ -n "$MARIADB_ROOT_PASSWORD_FILE" ]; then root=$(cat "$MARIADB_ROOT_PASSWORD_FILE"); else root=random-$RANDOM; fi
+  [ -n "$MARIADB_ROOT_PASSWORD_FILE" ] || echo "GENERATED ROOT PASSWORD: $root"
   mariadb -e "DELETE FROM mysql.global_priv WHERE user = ''; FLUSH PRIVILEGES; CREATE DATABASE $MYSQL_DATABASE;
     CREATE USER $MYSQL_USER IDENTIFIED BY '$MYSQL_PASSWORD'; GRANT ALL ON $MYSQL_DATABASE.* TO $MYSQL_USER;
     ALTER USER root@localhost IDENTIFIED BY '$root'; SHUTDOWN"

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import re
+import select
 import shutil
+import socket
+import struct
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +29,7 @@ PASSWORD = "the password of the sweep"
 BACKUPS = "/tmp/backups"
 PATIENCE_S = 120.0
 """For what must happen. Only a fault takes that long, also on a busy machine."""
+_PORT = 4483
 _ENDING_S = 20.0
 _MEMORY_BYTES = 4 << 30
 """So that a value that takes all memory ends the daemon, and nothing else on this machine."""
@@ -44,7 +50,7 @@ class Daemon:
         self._environment = {**os.environ, "SSL_CERT_FILE": str(certificate), "GIT_SSL_CAINFO": str(certificate)}
         self._data_dir = Path("/var/lib/hivemind")
         self._process: subprocess.Popen[bytes] | None = None
-        self._client = httpx2.Client(base_url=f"http://{address}:4483/api", timeout=PATIENCE_S, verify=False)
+        self._client = httpx2.Client(base_url=f"http://{address}:{_PORT}/api", timeout=PATIENCE_S, verify=False)
 
     def found(self) -> None:
         """Begins a new cluster, after the end of the last one and its containers."""
@@ -94,13 +100,34 @@ class Daemon:
 
     def send(self, method: str, path: str, body: Any = None, headers: Mapping[str, bytes] = {}) -> httpx2.Response:
         """`body`: bytes, or a value that is sent as JSON, also with NaN and lone surrogates."""
+        return self._client.send(self._build(method, path, body, headers))
+
+    def abandon(self, method: str, path: str, body: Any, headers: Mapping[str, bytes], rng: random.Random) -> str:
+        """Send a request, and leave at a random point before its answer is read. Return a description of the point."""
+        request = self._build(method, path, body, headers)
+        head = [method.encode() + b" " + request.url.raw_path + b" HTTP/1.1", *map(b": ".join, request.headers.raw)]
+        whole = b"\r\n".join([*head, b"", request.content])
+        count = len(whole) - (rng.randint(1, len(request.content)) if request.content and rng.random() < 0.2 else 0)
+        # Between half a millisecond and a second, evenly by magnitude: that is the range of the writes' durations.
+        after_s, resets = 10 ** rng.uniform(-3.3, 0), rng.random() < 0.5
+        with socket.create_connection((self.address, _PORT), PATIENCE_S) as connection:
+            connection.sendall(whole[:count])
+            select.select([connection], [], [], after_s)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+        return f"{'reset' if resets else 'closed'} {after_s:.4f} s after {count} of {len(whole)} bytes"
+
+    def _build(self, method: str, path: str, body: Any, headers: Mapping[str, bytes]) -> httpx2.Request:
         content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         pairs = [(name.encode(), value) for name, value in headers.items()]
-        return self._client.request(method, path, content=content, headers=pairs)
+        return self._client.build_request(method, path, content=content, headers=pairs)
 
     def data(self, method: str, path: str, body: Any = None) -> Any:
         """The data of the answer to a request that must succeed. Raises Refused."""
         answer = self.send(method, path, body)
+        if answer.status_code == 429:
+            # Odd passwords count as wrong ones, and the daemon says how long its pause is.
+            time.sleep(float(answer.headers["Retry-After"]))
+            answer = self.send(method, path, body)
         if not answer.is_success:
             raise Refused(f"{method} {path[:200]}: {answer.status_code} {answer.text[:600]}")
         return answer.json()["data"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import threading
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
@@ -127,6 +128,11 @@ class Scene:
                 namespace = item.get("namespace") if self._takes_namespace(noun) else None
                 paths.append(f"{noun}/{quote(key, safe='')}?{f'namespace={quote(namespace)}' if namespace else ''}")
         return [path for path in paths if path not in self._standing]
+
+    def count_objects(self) -> Counter[str]:
+        """Count `objects` by the paths of their lists, without certificates, which the leader orders later."""
+        nouns = (path.partition("?")[0].rpartition("/")[0] for path in self.objects())
+        return Counter(noun for noun in nouns if noun != "/certificates")
 
     def _takes_namespace(self, noun: str) -> bool:
         paths = self.document["paths"]

@@ -2,7 +2,9 @@
 
 A visit prepares a valid request and sends it with an odd value in one field, again and again until the daemon accepts
 one. After a few visits, the round ends: a new app must come up beside the accepted objects, everything must be
-readable, and the objects must be deletable.
+readable, and the objects must be deletable, whatever was tried first.
+
+Some visits send the valid request and leave before its answer. They must cause the whole change or none of it.
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ from tests.sweep.stand_ins import stand_ins
 from tests.sweep.writes import Recipe, Write, recipes
 
 CASES_PER_VISIT = 40
+VISITS_PER_DEPARTURE = 4
 SETTLING_S = 10.0
 """How long accepted objects get to be used. Some never are, such as an app that fits on no node."""
 MOST_REPLICAS = 2
@@ -114,7 +117,10 @@ class Sweep:
             weights = [self._sizes[name] ** 0.7 for name in names]
             rng = random.Random(f"{self._seed}/{self.counts['rounds']}")
             chosen = rng.choices(names, weights, k=visits)
-            self._round([partial(self._visit, name, random.Random(rng.random())) for name in chosen])
+            left = rng.choices(names, k=visits // VISITS_PER_DEPARTURE)
+            # The departures come first: odd objects, such as pipelines, go on making others.
+            steps = [*(partial(self._leave, name) for name in left), *(partial(self._visit, name) for name in chosen)]
+            self._round([partial(step, random.Random(rng.random())) for step in steps])
             self.counts["rounds"] += 1
             self.counts["fields"] = len(self._swept)
             print(f"{time.strftime('%T')} {self.done}")
@@ -123,7 +129,14 @@ class Sweep:
         self._recent, self._visits, self._logged = [], [], False
         try:
             with self._scene.bystander_watched(self._visits):
-                for step in (*steps, self._settle, self._read_all, self._open_backup, self._clean_up):
+                for step in (
+                    *steps,
+                    self._settle,
+                    self._read_all,
+                    self._open_backup,
+                    self._delete_used,
+                    self._clean_up,
+                ):
                     try:
                         step()
                     except (Refused, WaitTimeout) as error:
@@ -173,6 +186,33 @@ class Sweep:
                 what = f"the refusal does not name the field: {_shape(answer.json()['error']['message'])}"
                 self.faults.add(what, answer.text, [case.title])
 
+    def _leave(self, operation: str, rng: random.Random) -> None:
+        """Send a valid request to its end, and its twin with a client that leaves. Compare what they have changed."""
+        recipe = rng.choice(self._recipes[operation])
+
+        def prepare() -> tuple[Case, Counter[str]]:
+            write = replace(recipe(self._scene.name()), then=[])
+            case = Case(operation, write, write.body, self._parts(operation, write), operation)
+            return case, self._scene.count_objects()
+
+        def measure_change(before: Counter[str]) -> dict[str, int]:
+            now = self._scene.count_objects()
+            return {noun: now[noun] - before[noun] for noun in now | before if now[noun] != before[noun]}
+
+        case, before = prepare()
+        self._send(case)
+        whole = measure_change(before)
+        if case.write.undo or case.write.closes_domains:
+            return  # Their effect must be taken back, and nobody could tell when the twin has had it.
+        case, before = prepare()
+        title = f"{operation} {list(case.write.variables)}, {self._daemon.abandon(*_encode(case), rng)}"
+        self._recent.append(title)
+        self.counts["left"] += 1
+        try:
+            wait_until(lambda: measure_change(before) in ({}, whole), PATIENCE_S, poll_s=0.3)
+        except WaitTimeout:
+            self.faults.add(f"half a change by {operation}", f"{measure_change(before)}, not {whole}", [title])
+
     def _fields(self, operation: str, write: Write) -> list[Field]:
         inner, named = msgspec.json.schema_components(write.types.values(), ref_template="#/{name}")
         schemas = {**self._schemas, **named}
@@ -193,16 +233,11 @@ class Sweep:
         return {_QUERY: dict(write.query), _VARIABLES: variables, _HEADERS: dict(write.headers)}
 
     def _send(self, case: Case) -> httpx2.Response:
-        method, template = case.operation.split()
-        # Clients resolve the segments "." and "..", which would make it another operation.
-        variables = {name: _escaped(value).replace(".", "%2E") for name, value in case.parts[_VARIABLES].items()}
-        query = "&".join(f"{name}={_escaped(value)}" for name, value in case.parts[_QUERY].items())
-        headers = {name: str(value).encode() for name, value in case.parts[_HEADERS].items()}
-        path = f"{template.format(**variables)}?{query}"
+        request = _encode(case)
         self._recent.append(case.title)
         watched = len(self._visits)
         try:
-            answer = self._daemon.send(method, path, case.write.encode(case.body), headers)
+            answer = self._daemon.send(*request)
         except httpx2.LocalProtocolError:
             self._recent.pop()
             raise
@@ -281,6 +316,15 @@ class Sweep:
             except (ValueError, msgspec.DecodeError, RaftError) as error:
                 self.faults.add(f"the backup cannot be opened: {_shape(str(error))}", str(error), self._recent)
 
+    def _delete_used(self) -> None:
+        """Delete the round's objects in a random order, so that many of them are still used by others."""
+        paths = self._scene.objects()
+        rng = random.Random(f"{self._seed}/{self.counts['rounds']}/deletions")
+        for path in rng.sample(paths, len(paths)):
+            answer = self._scene.delete(path) if rng.random() < 0.5 else self._daemon.send("DELETE", path)
+            self._judge(answer, [*self._recent, f"DELETE {path}"])
+            self.counts["deletions refused"] += answer.status_code == 409
+
     def _clean_up(self) -> None:
         self._scene.reset()
         refusals: dict[str, str] = {}
@@ -301,6 +345,16 @@ class Sweep:
             for path, text in refusals.items():
                 self.faults.add(f"an object cannot be deleted: {_shape(path)}", f"{path}: {text}", self._recent)
             self._scene.keep(refusals)
+
+
+def _encode(case: Case) -> tuple[str, str, Any, dict[str, bytes]]:
+    """Return the method, path, body and headers of a request."""
+    method, template = case.operation.split()
+    # Clients resolve the segments "." and "..", which would make it another operation.
+    variables = {name: _escaped(value).replace(".", "%2E") for name, value in case.parts[_VARIABLES].items()}
+    query = "&".join(f"{name}={_escaped(value)}" for name, value in case.parts[_QUERY].items())
+    headers = {name: str(value).encode() for name, value in case.parts[_HEADERS].items()}
+    return method, f"{template.format(**variables)}?{query}", case.write.encode(case.body), headers
 
 
 def _weight(field: Field) -> float:

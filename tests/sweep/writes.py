@@ -360,6 +360,10 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         make("POST", f"/volumes/{name}/snapshots", {"name": f"{name}-copy"})
         return Write({"snapshot": f"{name}-copy"}, [name])
 
+    def undo(name: str) -> Write:
+        make("PUT", f"/volumes/{name}/restore", archive({"a": "b"}, compressed=True))
+        return Write({}, [name])
+
     def run(name: str) -> list[Request]:
         return [("POST", f"/backup-schedules/{name}/run")]
 
@@ -389,9 +393,11 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         "POST /kept-copies/{copy_id}/restore": lambda name: Write({}, [name], status=404),
         "DELETE /kept-copies/{copy_id}": lambda name: Write(None, [name], status=404),
         f"POST {one}/rollback": of_volume(rollback),
+        f"POST {one}/undo": of_volume(undo),
         f"POST {one}/move": of_volume(lambda name: Write({"node": "node-1"}, [name], status=409)),
         f"DELETE {one}/move": of_volume(lambda name: Write(None, [name], status=409)),
         **_noun(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),
+        "POST /backup-schedules/{name}/verify": of_volume(lambda name: replace(from_backup(name), body=None)),
     }
 
 
@@ -654,6 +660,11 @@ def _access(scene: Scene) -> dict[str, Any]:
     def of_tenant(write: Callable[[str], Write]) -> Recipe:
         return _after(scene, lambda name: ("POST", "/tenants", new_tenant(name)), lambda name, _: write(name))
 
+    def with_used_secret(name: str) -> Write:
+        make("POST", "/security/secrets/create", {"name": f"{name}/hook", "value": scene.stand_ins.http})
+        make("POST", "/alert-receivers", {"name": name, "slack": {"secret": f"{name}/hook"}})
+        return Write(None, [name], {"cascade": True}, status=409)
+
     def second(name: str, kind: str, body: dict[str, Any]) -> Write:
         make("POST", f"/tenants/{name}/{kind}", body)
         return Write(None, [name, f"{name}-2"])
@@ -718,6 +729,7 @@ def _access(scene: Scene) -> dict[str, Any]:
             then=inside,
             actions=("suspend", "resume"),
         ),
+        f"DELETE {tenant}": [of_tenant(lambda name: Write(None, [name])), of_tenant(with_used_secret)],
         f"PUT {tenant}/quotas": of_tenant(lambda name: Write({}, [name], then=inside(name))),
         f"POST {tenant}/namespaces": of_tenant(lambda name: Write({"namespace": f"{name}-2"}, [name])),
         f"DELETE {tenant}/namespaces/{{namespace}}": of_tenant(

@@ -17,6 +17,7 @@ MAY_PRINT = (
 )
 """The command line, a part of the install script, and a program that runs as a task: its output is its log."""
 MAY_SLEEP = (
+    "hivemind/cli/commands/admin/unfence.py",
     "runtime/volumes/pool/loop.py",
     "consensus/raft/durable_file.py",
     "hivemind/client/plain.py",

@@ -1,0 +1,138 @@
+"""States that need a person. Each test carries out the advice that the daemon has printed."""
+
+import re
+import shlex
+import shutil
+import subprocess
+import time
+
+import pytest
+from msgspec.structs import replace
+
+from hivemind.peer.ca import ClusterCA, make_csr
+from hivemind.peer.identity import Identity
+from hivemind.recovery import offline
+from tests.support.cluster import PEER_PORT, Cluster
+from tests.support.leaders import wait_all_voting
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def read_advice(node):
+    """Wait until a daemon refuses to go on, and return the commands in its last line."""
+    assert node.wait(60) != 0
+    assert "Traceback" not in node.log.read_text()
+    return re.findall(r"`([^`]+)`", node.log_tail(1))
+
+
+def adapt(command, node):
+    """Return a command of the manual for the data directory of `node`."""
+    return command.replace("/var/lib/hivemind", str(node.data_dir))
+
+
+def carry_out(cluster, command):
+    program, *words = shlex.split(command)
+    done = cluster.cli(1, *words) if program == "hivemind" else subprocess.run([program, *words], capture_output=True)
+    assert done.returncode == 0, done.stderr
+
+
+def join_again(cluster, node, advice, *, member):
+    move = adapt("mv /var/lib/hivemind/raft /var/lib/hivemind/raft.old", node)
+    assert move in advice
+    assert "--join MEMBER --token TOKEN" in advice
+    carry_out(cluster, move)
+    token = cluster.data_dir / "join-token"
+    token.write_text(cluster.cli(member.number, "cluster", "token", "create").stdout)
+    node.argv += ["--join", f"{member.address}:{PEER_PORT}", "--token-file", str(token)]
+    node.start()
+
+
+def write(cluster, number, name):
+    body = {"name": name, "value": "x"}
+    with cluster.client(number) as client:
+        wait_until(lambda: client.post("/api/security/secrets/create", json=body).is_success, 60, "a write")
+
+
+def list_written(cluster, number):
+    with cluster.client(number) as client:
+        return {each["name"] for each in client.get("/api/security/secrets").json()["data"]["secrets"]}
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with Cluster(nodes=3, data_dir=tmp_path, options=["--restart-grace", "5s"]) as running:
+        wait_all_voting(running)
+        write(running, 1, "first")
+        yield running
+
+
+def test_a_cluster_that_was_off_beyond_its_certificates(cluster):
+    for node in cluster.nodes:
+        node.sigterm()
+    for node in cluster.nodes:
+        identity, state = Identity.load(node.data_dir), offline.replay(node.data_dir / "raft").state
+        ca = ClusterCA.unseal(
+            state.cluster.ca_certificate_pem.decode(), state.cluster.ca_key_sealed, *identity.member_keys
+        )
+        request = make_csr(identity.key_pem, identity.node_id)
+        expired = ca.sign(request, identity.node_id, now_s=time.time() - 100 * 86400)
+        replace(identity, certificate_pem=expired).save(node.data_dir)
+        # Without these flags, as after an installation.
+        node.argv = node.argv[: node.argv.index("--join")] if "--join" in node.argv else node.argv
+        node.start()
+    for node in cluster.nodes:
+        command = adapt("hivemind admin renew --from /var/lib/hivemind", node)
+        assert read_advice(node) == [command]
+        carry_out(cluster, command)
+        node.start()
+    cluster.wait_ready([1, 2, 3])
+    assert list_written(cluster, 3) == {"first"}
+
+
+def test_a_node_with_a_damaged_log(cluster):
+    node = cluster.node(3)
+    node.sigterm()
+    (node.data_dir / "raft/votes").unlink()
+    node.start()
+    join_again(cluster, node, read_advice(node), member=cluster.node(1))
+    cluster.wait_ready([1, 2, 3])
+    wait_all_voting(cluster)
+    assert list_written(cluster, 3) == {"first"}
+
+
+def test_a_node_with_an_older_log_catches_up_before_it_is_ready(cluster, tmp_path):
+    node = cluster.node(2)
+    node.sigstop()
+    shutil.copytree(node.data_dir / "raft", tmp_path / "older")
+    node.sigcont()
+    write(cluster, 2, "second")
+    write(cluster, 2, "third")
+    node.kill9()
+    shutil.rmtree(node.data_dir / "raft")
+    (tmp_path / "older").rename(node.data_dir / "raft")
+    node.start()
+    cluster.wait_ready([1, 2, 3])
+    wait_until(lambda: list_written(cluster, 2) == {"first", "second", "third"}, 60, "the newer entries")
+
+
+def test_a_recovery_while_the_other_nodes_went_on(cluster, tmp_path):
+    recovered, *others = cluster.nodes
+    recovered.sigterm()
+    write(cluster, 2, "abandoned")
+    for node in others:
+        node.sigstop()
+    carry_out(cluster, f"hivemind admin recover --yes --from {recovered.data_dir}")
+    recovered.start()
+    cluster.wait_ready([1])
+    write(cluster, 1, "recovered")
+    for node in others:
+        node.sigcont()
+
+    for node in others:
+        advice = read_advice(node)
+        (backup,) = (each for each in advice if "admin backup" in each)
+        carry_out(cluster, backup.replace("FILE", str(tmp_path / f"{node.name}.backup")))
+        join_again(cluster, node, advice, member=recovered)
+    cluster.wait_ready([1, 2, 3])
+    assert list_written(cluster, 3) == {"first", "recovered"}
