@@ -14,7 +14,6 @@ from hivemind.peer.hello import check_welcome, refusal_error
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import REMOVED, Failure, Hello, Kind, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
-from hivemind.peer.names import certificate_name_of_der
 from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, tune
 from hivemind.peer.tls_stream import TlsStream
@@ -81,7 +80,7 @@ class Dialler:
         match await connection.receive():
             case Welcome() as welcome:
                 try:
-                    name = certificate_name_of_der(connection.peer_certificate_der() or b"")
+                    name = self._trust.check_peer(connection.peer_certificate_der() or b"")
                     check_welcome(welcome, name, node_id, us)
                 except (CertificateInvalid, PeerUntrusted) as error:
                     problem = error.reason if isinstance(error, PeerUntrusted) else str(error)

@@ -20,6 +20,8 @@ from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMis
 
 FOLDER = "identity"
 FILE = "identity.json"
+_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name."""
 
 
 class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -152,6 +154,8 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         # Debian 12's Python cannot select this curve. Its default includes it, so both kinds of nodes agree.
         with suppress(ssl.SSLError):
             context.set_ecdh_curve("X25519")
+        # `Trust.check_peer` checks the dates.
+        context.verify_flags |= _NO_CHECK_TIME
         context.load_verify_locations(cadata="\n".join(self.ca_pems))
         # ssl reads keys only from files. This one has mode 0600 and is deleted at once.
         with tempfile.NamedTemporaryFile(suffix=".pem") as file:

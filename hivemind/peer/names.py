@@ -49,15 +49,6 @@ def certificate_name(certificate: x509.Certificate) -> CertificateName:
     return name
 
 
-def certificate_name_of_der(der: bytes) -> CertificateName:
-    """As :func:`certificate_name`, from DER bytes such as those of `getpeercert(binary_form=True)`."""
-    try:
-        certificate = x509.load_der_x509_certificate(der)
-    except ValueError as error:
-        raise CertificateInvalid("the certificate cannot be read") from error
-    return certificate_name(certificate)
-
-
 def _only(certificate: x509.Certificate, oid: x509.ObjectIdentifier, label: str) -> str:
     try:
         values = [attribute.value for attribute in certificate.subject.get_attributes_for_oid(oid)]

@@ -15,7 +15,7 @@ from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
 from hivemind.peer.lost_machines import LostMachines
 from hivemind.peer.messages import MET, REMOVED, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
-from hivemind.peer.names import CertificateName, certificate_name_of_der
+from hivemind.peer.names import CertificateName
 from hivemind.peer.services import Services, guarded
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, linger, tune
 from hivemind.peer.tls_stream import TlsStream
@@ -144,7 +144,7 @@ class PeerServer:
         certificate: CertificateName | None = None
         der = connection.peer_certificate_der()
         try:
-            certificate = certificate_name_of_der(der) if der else None
+            certificate = self._trust.check_peer(der) if der else None
         except CertificateInvalid as error:
             return Refused("untrusted", str(error))
         answer = answer_hello(hello, certificate, self._trust.us)

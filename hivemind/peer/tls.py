@@ -18,8 +18,6 @@ _ALERTS = {
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it demands a certificate",
 }
 _VERIFY = {
-    10: "its certificate has expired",
-    9: "its certificate is not yet valid: check the clocks",
     18: "its certificate is self-signed, not of our cluster's CA",
     19: "its certificate is of another cluster's CA",
     20: "its certificate is of another cluster's CA",

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+
+from consensus.clock import now_s
+from hivemind.peer.ca import load_certificate
 from hivemind.peer.hello import LocalNode
 from hivemind.peer.identity import Identity
-from runtime.peers.errors import PeerUntrusted
+from hivemind.peer.names import CertificateName, certificate_name
+from runtime.peers.errors import CertificateInvalid, PeerUntrusted
 
 
 class Trust:
@@ -19,9 +27,42 @@ class Trust:
             raise PeerUntrusted(identity.node_id, "this identity belongs to another node or cluster")
         self._set(identity)
 
+    def check_peer(self, der: bytes) -> CertificateName:
+        """Return the names in a peer's certificate, whose signature TLS has verified, if it is valid now.
+
+        TLS would go by the machine's clock. While that is wrong, the node could not even tell the others so.
+
+        Raises:
+            CertificateInvalid: it is unreadable, or it or its CA has expired or is not valid yet.
+        """
+        try:
+            leaf = x509.load_der_x509_certificate(der)
+        except ValueError as error:
+            raise CertificateInvalid("the certificate cannot be read") from error
+        name, time_s = certificate_name(leaf), now_s()
+        if time_s > leaf.not_valid_after_utc.timestamp():
+            raise CertificateInvalid(f"the certificate of {name.node_id} has expired: it must join again with a token")
+        if not _is_valid(leaf, time_s):
+            raise CertificateInvalid(f"the certificate of {name.node_id} is not yet valid: check the clocks")
+        if any(not _is_valid(ca, time_s) and _has_issued(ca, leaf) for ca in self._cas):
+            raise CertificateInvalid(f"the CA of {name.node_id} has expired or is not yet valid: check the clocks")
+        return name
+
     def _set(self, identity: Identity) -> None:
         identity.check()
         self.server_context = identity.server_context()
         self.client_context = identity.client_context()
         self.us = LocalNode(node_id=identity.node_id, cluster_id=identity.cluster_id)
         self.identity = identity
+        self._cas = [load_certificate(pem) for pem in identity.ca_pems]
+
+
+def _is_valid(certificate: x509.Certificate, time_s: float) -> bool:
+    return certificate.not_valid_before_utc.timestamp() <= time_s <= certificate.not_valid_after_utc.timestamp()
+
+
+def _has_issued(ca: x509.Certificate, leaf: x509.Certificate) -> bool:
+    with suppress(InvalidSignature, ValueError, TypeError):
+        leaf.verify_directly_issued_by(ca)
+        return True
+    return False

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from contextlib import nullcontext
 from typing import Any
 
 import msgspec
 import pytest
 import trio
 
+from consensus.clock import CLOCK
 from hivemind.peer import (
     FrameTooLarge,
     PeerConfig,
@@ -355,14 +357,31 @@ async def test_expired_certificates_are_refused_on_both_sides(cluster: Any, logs
     a.serve("echo", echo)
     b.serve("echo", echo)
     await cluster.start(a, b)
-    with pytest.raises(PeerUntrusted, match="our certificate has expired: join again"):
+    reason = "the certificate of a has expired: it must join again with a token"
+    with pytest.raises(PeerUntrusted, match=f"it refused us: {reason}"):
         await a.call("b", "echo", None, timeout_s=5)
     await eventually(lambda: b.metrics().refused == 1)
-    assert "its certificate has expired" in reasons(logs)
-    with pytest.raises(PeerUntrusted, match="its certificate has expired"):
+    assert reason in reasons(logs)
+    with pytest.raises(PeerUntrusted, match=reason):
         await b.call("a", "echo", None, timeout_s=5)
-    await eventually(lambda: a.metrics().refused == 1)
-    assert "our certificate has expired" in reasons(logs)
+    assert a.metrics().calls_served == b.metrics().calls_served == 0
+
+
+@pytest.mark.parametrize(
+    ("days", "reason"),
+    [(-11, "certificate of a is not yet valid"), (-9, "CA of a"), (-7, None), (-4, "certificate of a has expired")],
+)
+async def test_certificates_are_dated_by_agreement(cluster: Any, monkeypatch: Any, days: int, reason: Any) -> None:
+    """By the machine's clock, both certificates have expired."""
+    ca = ClusterCA.make("alpha", now_s=time.time() - 8 * DAY_S)
+    identities = {name: cluster.identity(name, ca=ca, age_s=10 * DAY_S, lifetime_s=5 * DAY_S) for name in "ab"}
+    a, b = (cluster.channel(name, identity=identity) for name, identity in identities.items())
+    b.serve("echo", echo)
+    monkeypatch.setattr(CLOCK, "now_s", lambda: time.time() + days * DAY_S)
+    await cluster.start(a, b)
+    with pytest.raises(PeerUntrusted, match=reason) if reason else nullcontext():
+        await a.call("b", "echo", None, timeout_s=5)
+    assert b.metrics().calls_served == (0 if reason else 1)
 
 
 async def test_another_cluster_under_a_shared_ca_is_refused(cluster: Any, logs: Any, eventually: Any) -> None:
