@@ -5,6 +5,8 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Collection
 
+import trio
+
 from api import deps
 from membership import KEY_BYTES, MAX_KEYS, KeyOperation, KeyReport, Membership, fingerprint
 
@@ -44,10 +46,12 @@ class GossipKeys:
         await self._make_room()
         new = secrets.token_bytes(KEY_BYTES)
         old = self._membership.keyring.keys
-        await self.install(new)
-        await self._round(KeyOperation.USE, new)
-        for key in old:
-            await self._round(KeyOperation.REMOVE, key)
+        # A client that leaves must not leave a key behind that was meant to go. Each round has a time limit.
+        with trio.CancelScope(shield=True):
+            await self.install(new)
+            await self._round(KeyOperation.USE, new)
+            for key in old:
+                await self._round(KeyOperation.REMOVE, key)
         return fingerprint(new)
 
     async def _make_room(self) -> None:
@@ -71,7 +75,9 @@ class GossipKeys:
         raise deps.KeyUnknown(f"there is no gossip key {wanted!r} on this node")
 
     async def _round(self, operation: KeyOperation, key: bytes) -> None:
-        report = await self._membership.change_keys(operation, key, timeout_s=ROUND_TIMEOUT_S, without=self._removed())
+        removed = self._removed()
+        with trio.CancelScope(shield=True):
+            report = await self._membership.change_keys(operation, key, timeout_s=ROUND_TIMEOUT_S, without=removed)
         if not report.complete:
             error = deps.KeyRoundIncomplete if report.begun else deps.KeyRoundRefused
             raise error(_summary(operation, key, report))

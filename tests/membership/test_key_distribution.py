@@ -166,3 +166,17 @@ async def test_failed_rotations_do_not_block_the_next_one(kit: Any, autojump_clo
             await keys.install(bytes([number]) * KEY_BYTES)
         new = await keys.rotate()
         assert [[fingerprint(key) for key in member.keyring.keys] for member in members[:2]] == [[new], [new]]
+
+
+@pytest.mark.parametrize("installed", [1, 3])
+async def test_a_rotation_outlives_its_client(kit: Any, autojump_clock: Any, installed: int) -> None:
+    async with kit.open_town() as town:
+        members = await town.start_joined(3)
+        await trio.sleep(1)
+        async with trio.open_nursery() as client:
+            client.start_soon(GossipKeys(members[0]).rotate)
+            while sum(len(member.keyring.keys) == 2 for member in members) < installed:  # noqa: ASYNC110
+                await trio.sleep(0.0001)
+            client.cancel_scope.cancel()
+        [(key,)] = {member.keyring.keys for member in members}
+        assert key != OLD
