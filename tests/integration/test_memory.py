@@ -39,8 +39,6 @@ BOUNDED = {
     "UsageStore._containers": "runtime.history.store.MAX_OF_DELETED",
     "UsageStore._owners": "runtime.history.store.MAX_OF_DELETED",
     "BoundLoggerLazyProxy.bind": "one for each logger, at its first use",
-    "consensus.log.struct_fields.list_fields": "one entry for each type of command or row",
-    "consensus.replica.row_encoding._plan": "one entry for each type of row",
     "Deadlines._heap": "trio prunes it at 1,000 stale entries",
     OF_PROCESS_ENGINE: "each sample drops those older than runtime.engine.process.metrics._OLDEST_S",
 }

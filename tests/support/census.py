@@ -86,10 +86,16 @@ def modules() -> list[ModuleType]:
 
 
 def _is_bounded(value: object) -> bool:
-    """Whether `value` has a limit by its type: a deque with a `maxlen`, or an `lru_cache` with a `maxsize`."""
+    """Whether `value` has a limit by its type: a deque with a `maxlen`, or an `lru_cache` with a `maxsize` or with one
+    entry for each class. Which classes a daemon has met by a census is chance."""
     if type(value) is deque:
         return value.maxlen is not None
-    return type(value) is _LRU_CACHE and value.cache_info().maxsize is not None
+    if type(value) is not _LRU_CACHE:
+        return False
+    tables = (each for each in gc.get_referents(value) if type(each) is dict and each is not vars(value))
+    return value.cache_info().maxsize is not None or all(
+        type(key) is tuple and all(isinstance(part, type) for part in key) for table in tables for key in table
+    )
 
 
 def _children(value: Any, holder: str) -> Iterator[tuple[str, object]]:
