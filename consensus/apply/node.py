@@ -27,6 +27,7 @@ from consensus.model.alert import AlertKind
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeFacts, NodeStatus
+from consensus.model.task import Health
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.leaving import explain_last
 from consensus.queries.volume_moves import list_last_copies, list_written
@@ -117,6 +118,11 @@ def start(draft: Draft, command: StartNode) -> AnyOutcome:
         return refusal
     started = replace(node, boot_id=command.boot_id, facts=command.facts, overlay=None, taken_ports=(), host_paths={})
     draft.put_node(started)
+    # Any other node has its reports accepted, and a newer one may have overtaken this command.
+    for task_id in command.not_serving if node.status is NodeStatus.LOST else ():
+        task = draft.state.tasks.get(task_id)
+        if task is not None and task.node_id == node.id and task.status.serves:
+            draft.put_task(replace(task, status=replace(task.status, health=Health.UNREADY)))
     subnets.settle(draft)
     started = draft.state.nodes[node.id]
     _change_status(draft, started, NodeStatus.READY, "")

@@ -16,11 +16,18 @@ class AddNode(Command, frozen=True):
 
 
 class StartNode(Command, frozen=True):
-    """The report of a node's daemon at its start, which makes the node ready. `boot_id` identifies this run of it."""
+    """The report of a node's daemon at its start, which makes the node ready.
+
+    Attributes:
+        boot_id: identifies this run of the daemon.
+        not_serving: the ids of the tasks that no longer serve, as after a power cut. A lost node can report only after
+            this command, and its replicas must get no requests in between.
+    """
 
     node_id: str
     boot_id: str
     facts: NodeFacts
+    not_serving: tuple[str, ...] = ()
 
 
 class SetNodeStatus(Command, frozen=True):

@@ -18,8 +18,8 @@ from hivemind.cluster.gossip_meta import Intent
 from membership import Member, MemberState
 
 SETTLE_S = 5.0
-"""How long a silent node that returns with a new daemon stays silent. Its containers may have ended with the machine,
-and the state has them as running until the node reports them."""
+"""How long a silent node that returns with a new daemon stays silent at least. Its containers may have ended with the
+machine, and the state has them as running until the node reports them."""
 
 
 class SilentNodes:
@@ -57,10 +57,15 @@ class SilentNodes:
             for node_id, boot_id in self._silent_boots.items()
             if (member := members.get(node_id)) is not None
             and _read_boot(member) != boot_id
-            and now_s < member.state_since_s + SETTLE_S
+            and (now_s < member.state_since_s + SETTLE_S or self._is_awaited(node_id, member))
         }
         self._silent_boots = settling | away
         return frozenset(self._silent_boots)
+
+    def _is_awaited(self, node_id: str, member: Member) -> bool:
+        """Return whether the node's new daemon has not reached a leader yet."""
+        node = self._fsm.state.nodes.get(node_id)
+        return node is not None and node.holds_tasks and node.boot_id != _read_boot(member)
 
     async def wait_any(self) -> None:
         """Return when a node is silent."""

@@ -33,6 +33,7 @@ class Presence:
 
     Args:
         boot_id: names this run of the daemon.
+        list_not_serving: returns the field of that name for StartNode.
     """
 
     def __init__(
@@ -44,7 +45,9 @@ class Presence:
         proposer: Proposer,
         raft: RaftNode,
         rng: random.Random,
+        list_not_serving: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
+        self._list_not_serving = list_not_serving
         self._node_id = node_id
         self._boot_id = boot_id
         self._facts = facts
@@ -84,9 +87,8 @@ class Presence:
         # Clients choose among the ready nodes, and connect to them at once.
         await serving.wait()
         await caught_up()
-        outcome = await insist(
-            self._proposer, StartNode(node_id=self._node_id, boot_id=self._boot_id, facts=self._facts)
-        )
+        start = StartNode(self._node_id, self._boot_id, self._facts, self._list_not_serving())
+        outcome = await insist(self._proposer, start)
         if isinstance(outcome, Refusal):
             raise StartupError(f"the cluster does not take this node back: {outcome.message}")
         await trio.to_thread.run_sync(first_steps_done)

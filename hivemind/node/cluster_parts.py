@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
 from consensus.clock import CLOCK
+from consensus.commands import StartNode, TaskReport
+from consensus.log.features import FIELDS_SINCE
+from consensus.store.state import State
 from hivemind.api_server import upkeep
 from hivemind.api_server.upkeep import Upkeep
 from hivemind.cluster import orchestrator_deps, state_check, view
@@ -34,10 +37,18 @@ from runtime.supervision.supervisor import Part
 class ClusterParts:
     """Serves the peer services of the cluster itself.
 
-    `hand_over` gives this node's images to others before it leaves.
+    `hand_over` gives this node's images to others before it leaves. `unreported` returns the statuses of its tasks
+    that the cluster does not have yet.
     """
 
-    def __init__(self, core: NodeCore, membership: Membership, *, hand_over: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        core: NodeCore,
+        membership: Membership,
+        *,
+        hand_over: Callable[[], Awaitable[None]],
+        unreported: Callable[[], Mapping[str, TaskReport]],
+    ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         core.addresses.use_members(membership.members)
         self.known_peers = PeerKeeper(config.data_dir, fsm, core.addresses.known_peers)
@@ -60,7 +71,13 @@ class ClusterParts:
         self.leaving = Leaving(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
         self.removal = Removal(fsm, self.view, self.leaving, channel.removal_notices)
         self.presence = Presence(
-            node_id, core.boot_id, core.facts, proposer=core.proposer, raft=core.raft, rng=core.rng
+            node_id,
+            core.boot_id,
+            core.facts,
+            proposer=core.proposer,
+            raft=core.raft,
+            rng=core.rng,
+            list_not_serving=lambda: _list_not_serving(fsm.state, unreported()),
         )
         self.shutdown = Shutdown(
             node_id,
@@ -135,3 +152,11 @@ def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
         voters=lambda: core.raft.voters,
         voteless=cluster_view.voteless,
     )
+
+
+def _list_not_serving(state: State, reports: Mapping[str, TaskReport]) -> tuple[str, ...]:
+    """Return the ids of the tasks that serve according to `state`, but not according to their `reports`."""
+    if state.feature_level < FIELDS_SINCE[StartNode, "not_serving"]:
+        return ()
+    stored = ((state.tasks.get(task_id), report.status) for task_id, report in reports.items())
+    return tuple(task.id for task, status in stored if task is not None and task.status.serves and not status.serves)

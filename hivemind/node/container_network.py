@@ -65,6 +65,14 @@ class ContainerNetwork:
             Part("packet-rules", self._packet_rules.run),
         ]
 
+    async def admit(self, task_id: str) -> None:
+        """Return when the task's containers may start. Raises NetworkNotReady.
+
+        After a reboot, a container that started before the overlay would count as serving, out of other nodes' reach.
+        """
+        await self._overlay.wait_set_up()
+        await self._packet_rules.admit(task_id)
+
     async def remove(self) -> None:
         """For a node that is no longer in the cluster. What cannot be removed is logged."""
         try:

@@ -98,7 +98,7 @@ class ContainerParts:
             caught_up=caught_up,
             config=agent_config,
             attach=default_network if overlay is None else overlay.attach,
-            admit=admit_all if overlay is None else network.packet_rules.admit,
+            admit=admit_all if network.container_network is None else network.container_network.admit,
             facts=core.facts,
             kept_logs=kept_logs,
             conditions=conditions,

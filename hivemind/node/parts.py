@@ -57,7 +57,12 @@ class Parts:
     def __init__(self, core: NodeCore, membership: Membership) -> None:
         config = core.config
         self.membership = membership
-        self.cluster = cluster = ClusterParts(core, membership, hand_over=lambda: self.images.upkeep.hand_over())
+        self.cluster = cluster = ClusterParts(
+            core,
+            membership,
+            hand_over=lambda: self.images.upkeep.hand_over(),
+            unreported=lambda: self.containers.agent.unreported,
+        )
         self.keys = keys = KeyParts(core)
         self.host = HostParts(core)
         self.installation = InstallationParts(core, refresh_facts=self.host.fact_keeper.refresh_soon)

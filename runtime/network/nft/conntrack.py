@@ -47,7 +47,8 @@ _SOURCE, _TARGET, _SOURCE6, _TARGET6 = 1, 2, 3, 4
 _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 2, 3
 _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 1, 1 << 3, 1 << 5
 _PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
-_OPEN_STATES = range(1, 6)
+_SYN_SENT = 1
+_OPEN_STATES = range(_SYN_SENT, 6)
 """From SYN_SENT to CLOSE_WAIT, in which one side has closed, and may wait for the other (nf_conntrack_tcp.h)."""
 _READ_BYTES = 8192
 _UDP = attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
@@ -82,11 +83,15 @@ def _delete_all(header: bytes, originals: Iterable[bytes]) -> int:
 
 
 class TcpFlow(Struct, frozen=True):
-    """An open connection from `client` to `server`, which this machine's rules have led to `backend`."""
+    """An open connection from `client` to `server`, which this machine's rules have led to `backend`.
+
+    `is_answered` is false while it is being opened.
+    """
 
     client: Endpoint
     server: Endpoint
     backend: Endpoint
+    is_answered: bool
 
 
 def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpFlow]:
@@ -101,8 +106,30 @@ def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpF
             entry = _by_type(body[len(header) :])
             state = _by_type(_by_type(entry.get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")).get(_TCP_STATE)
             if state is not None and state[0] in _OPEN_STATES:
-                flows.append(TcpFlow(*_source_and_target(entry[_ORIGINAL]), _source_and_target(entry[_REPLY])[0]))
+                backend, _ = _source_and_target(entry[_REPLY])
+                flows.append(TcpFlow(*_source_and_target(entry[_ORIGINAL]), backend, state[0] != _SYN_SENT))
     return flows
+
+
+def delete_tcp_flows(flows: Collection[TcpFlow]) -> None:
+    """Delete the entries of `flows`, so that their next packets pass the rules anew. Blocks, and raises NftError."""
+    for header, family in ((_FAMILY_HEADER, socket.AF_INET), (_FAMILY_HEADER6, socket.AF_INET6)):
+        is_ipv6 = family == socket.AF_INET6
+        _delete_all(header, (_encode_original(flow, family) for flow in flows if (":" in flow.client[0]) is is_ipv6))
+
+
+def _encode_original(flow: TcpFlow, family: int) -> bytes:
+    source, target = (_SOURCE, _TARGET) if family == socket.AF_INET else (_SOURCE6, _TARGET6)
+    return nested(
+        _ADDRESSES,
+        attribute(source, socket.inet_pton(family, flow.client[0])),
+        attribute(target, socket.inet_pton(family, flow.server[0])),
+    ) + nested(
+        _PROTOCOL,
+        attribute(_NUMBER, bytes([socket.IPPROTO_TCP])),
+        attribute(_SOURCE_PORT, flow.client[1].to_bytes(2)),
+        attribute(_TARGET_PORT, flow.server[1].to_bytes(2)),
+    )
 
 
 def original_port(client: Endpoint, proxy: Endpoint) -> int:

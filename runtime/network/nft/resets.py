@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import trio
 
-from runtime.network.nft.conntrack import TcpFlow, list_tcp_flows
+from runtime.network.nft.conntrack import TcpFlow, delete_tcp_flows, list_tcp_flows
 from runtime.network.nft.nft import Nft
 from runtime.network.packets import Endpoint, encode_ack
 
@@ -33,9 +33,14 @@ async def reset_connections(backends: Collection[Subnet], spared: Collection[str
     Those to the addresses `spared` stay. Raises NftError and OSError.
     """
     flows = await trio.to_thread.run_sync(_find_flows, backends, spared)
-    if flows:
-        await Nft().run_script(_render_rejection(flows))
-        await trio.to_thread.run_sync(tickle, [(flow.client, flow.server) for flow in flows])
+    # The entry of an attempt outlasts it by two minutes, and would lead the next connection from its port astray, too.
+    # Without it, the attempt's next packet gets a backend that serves.
+    attempts = {flow for flow in flows if not flow.is_answered and flow.backend != flow.server}
+    if attempts:
+        await trio.to_thread.run_sync(delete_tcp_flows, attempts)
+    if broken := [flow for flow in flows if flow not in attempts]:
+        await Nft().run_script(_render_rejection(broken))
+        await trio.to_thread.run_sync(tickle, [(flow.client, flow.server) for flow in broken])
     return len(flows)
 
 

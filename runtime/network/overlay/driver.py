@@ -55,7 +55,7 @@ class OverlayConfig(Struct, frozen=True, kw_only=True):
     Attributes:
         check_s: interval of regular checks, which find changes without a notification of the kernel.
         settle_s: pause after a notification, because several usually follow each other.
-        first_wait_s: how long the creation of a container waits until the overlay is set up for the first time.
+        first_wait_s: how long a container waits until the overlay is set up for the first time.
     """
 
     check_s: float = 10.0
@@ -140,14 +140,18 @@ class Overlay:
         Raises:
             NetworkNotReady: the first set-up has not ended yet.
         """
-        with trio.move_on_after(self._config.first_wait_s):
-            await self._has_reported.wait()
+        await self.wait_set_up()
         if self.plan is not None and not self._has_reported.is_set() and not self._network.is_usable:
             # A container keeps its network for life, and other nodes would never reach it in the default one.
             raise NetworkNotReady("the node's overlay network is not set up yet")
         if self.plan is None or not self._network.is_usable:
             return None
         return Attachment(NETWORK, self._names.resolvers(self.plan))
+
+    async def wait_set_up(self) -> None:
+        """Wait for the end of the first set-up, but at most `first_wait_s`."""
+        with trio.move_on_after(self._config.first_wait_s):
+            await self._has_reported.wait()
 
     async def pid(self, engine_id: str) -> int | None:
         """A container's first process; None if it does not run. Raises EngineError."""

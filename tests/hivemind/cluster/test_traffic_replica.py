@@ -141,8 +141,23 @@ async def test_a_machine_that_has_started_again_gets_time_to_report(autojump_clo
     await gossip.tell(MemberState.DEAD)
     await gossip.tell(MemberState.ALIVE, boot_id="2")
     assert endpoints(traffic.state) == WITHOUT_B
-    await trio.sleep(SETTLE_S)
+    await trio.sleep(10 * SETTLE_S)
+    assert endpoints(traffic.state) == WITHOUT_B, "it has not reached a leader yet"
+    feed.accepted(c.StartNode(node_id="b", boot_id="2", facts=facts(2)))
+    await trio.sleep(2 * LOOK_S)
     assert traffic.state is feed.state
+
+
+def test_a_lost_node_gets_no_traffic_for_the_replicas_that_ended_with_it() -> None:
+    feed, _ = two_nodes()
+    (web,) = (task.id for task in feed.state.list_node_tasks("b") if task.app == "web")
+    feed.accepted(c.StartNode("b", "2", facts(2), not_serving=(web,)))
+    assert endpoints(feed.state) == ALL, "a node that is not lost has its reports accepted"
+    feed.accepted(c.SetNodeStatus(node_id="b", expected=NodeStatus.READY, status=NodeStatus.LOST))
+    feed.accepted(c.StartNode("b", "3", facts(2), not_serving=(web,)))
+    assert endpoints(feed.state) == WITHOUT_B
+    feed.accepted(c.ReportTasks("b", [c.TaskReport(web, replace(RUNNING, ip_address="10.0.2.2", restart_count=1))]))
+    assert endpoints(feed.state) == ALL
 
 
 async def test_the_verdict_of_a_leader_ends_the_observation(autojump_clock, nursery) -> None:

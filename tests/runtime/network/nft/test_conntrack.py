@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
+import select
 import socket
 import subprocess
 import threading
@@ -10,12 +12,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from runtime.network.nft import conntrack
 from runtime.network.nft.compiler import Compiler
+from runtime.network.nft.resets import reset_connections
 from runtime.network.nft.ruleset import replace_table
 from tests.consensus.making import Feed, running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
@@ -113,3 +117,23 @@ def test_a_client_that_sent_before_the_replica_served_reaches_it_by_the_kernel(o
         assert _apply(feed, compiler) == 1
         client.sendto(b"?", (_NODE, _PUBLISHED))
         assert client.recv(64).decode() == _BACKENDS[0]
+
+
+def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None) -> None:
+    """Its entry would also lead the next connection from the same port to the lost replica."""
+    lost, kept = "10.244.1.2", _BACKENDS[0]
+    for words in ("link set lo up", "route add 10.244.0.0/15 dev lo", f"address add {kept}/32 dev lo"):
+        subprocess.run(["ip", *words.split()], check=True)
+    feed, compiler = overlay_cluster(), Compiler("n1")
+    serve(feed, "dns", {lost: "n2"}, port=_PORT)
+    _apply(feed, compiler)
+    with socket.create_server((kept, _PORT)), socket.socket() as client:
+        client.setblocking(False)
+        client.connect_ex((feed.state.services["dns"].virtual_ip, _PORT))
+        (task,) = feed.state.list_app_tasks("dns")
+        status = replace(task.status, ip_address=kept)
+        feed.accepted(c.ReportTasks("n2", [c.TaskReport(task.id, status)]))
+        _apply(feed, compiler)
+        assert trio.run(reset_connections, [ipaddress.ip_network(lost)]) == 1
+        assert select.select([], [client], [], 60)[1]
+        assert client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0
