@@ -50,6 +50,7 @@ full trivy trivy=0.70
 full gitea gitea=1.25
 soak traefik traefik=3.7
 soak compose docker-compose=5.5
+soak sops go-sops=3.13
 '
 
 # Prints the lines of a table that the tier needs, without their first column.
@@ -82,7 +83,8 @@ ensure_programs() {
   while read -r name release; do
     variable=HIVEMIND_TEST_${name^^}
     [ -z "${!variable:-}" ] || continue
-    export "$variable=$root/.venv-$name/bin/${release%=*}"
+    program=${release%=*}
+    export "$variable=$root/.venv-$name/bin/${program#go-}"
     [ -x "${!variable}" ] || conda+=("$name $release")
   done < <(select_programs "$1" "$conda_programs")
 

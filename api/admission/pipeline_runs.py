@@ -16,6 +16,7 @@ from consensus.store.state import State
 _REQUESTS = frozenset(
     {
         "PUT /stacks/{stack_name}",
+        "POST /stacks/{stack_name}/revert",
         "POST /manifests",
         "POST /helm/releases",
         "PUT /helm/releases/{release_name}",

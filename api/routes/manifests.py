@@ -7,11 +7,13 @@ from typing import Any
 import msgspec
 import trio
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from api.auth.access import Access
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.deploying import DeployedObject, delete, deploy
+from api.formats.apply.stages import Stage
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.kubernetes.contents import list_existing_contents
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
@@ -30,20 +32,29 @@ class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         objects: what the YAML documents of manifests contain.
         namespace: the namespace of all objects; by default the one that they name.
         dry_run: whether to return the changes without making them.
+        stage: as for the deploy of a stack. Only the runs of a stack from git have stages.
     """
 
     objects: list[dict[str, Any]]
     namespace: Name | None = None
     dry_run: bool = False
+    stage: Stage | None = None
 
 
 class ManifestsAnswer(Struct, frozen=True, kw_only=True):
-    """The changes, and `warnings` about what the objects do otherwise than on Kubernetes."""
+    """The changes.
+
+    Attributes:
+        warnings: what the objects do otherwise than on Kubernetes.
+        deferred, checkpoint: as in the answer to the deploy of a stack.
+    """
 
     namespace: str
     message: str
     objects: list[DeployedObject]
     warnings: list[str]
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None
 
 
 async def apply_manifests(call: Call) -> Response:
@@ -68,9 +79,11 @@ async def apply_manifests(call: Call) -> Response:
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
     wanted = wanted if owner is None else wanted.set_owner(owner)
-    done = await deploy(call, namespace, wanted, owner=owner, prune=owner is not None, dry_run=body.dry_run)
+    done = await deploy(
+        call, namespace, wanted, owner=owner, prune=owner is not None, dry_run=body.dry_run, stage=body.stage
+    )
     message = "Nothing was changed" if body.dry_run else "Manifests applied successfully"
-    return Response(ManifestsAnswer(namespace=namespace, message=message, objects=done.objects, warnings=done.warnings))
+    return Response(ManifestsAnswer(namespace=namespace, message=message, **asdict(done)))
 
 
 class UnwantedManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

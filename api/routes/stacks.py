@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
 import trio
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from api.auth.access import SEE_ENV, Access, Need
 from api.containers.app_logs import LogSource
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.formats.apply.deploying import DeployedObject, deploy, refuse_other_users
+from api.formats.apply.checkpoints import has_broken, list_names, make_id, note_objects, plan_return
+from api.formats.apply.deploying import DeployedObject, carry_out, deploy, refuse_other_users
+from api.formats.apply.stages import Stage
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose import traefik_static
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
@@ -24,7 +27,7 @@ from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
-from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
+from api.formats.compose.stored_files import list_own_volumes, load_files, plan_earlier_files, plan_storage
 from api.formats.compose.strangers import spare_strangers
 from api.formats.compose.volume_names import apply_volume_names
 from api.formats.helm.releases import find_release_secret
@@ -47,9 +50,11 @@ from api.views.stack import (
     stack_detail,
     stack_item,
 )
+from consensus.commands import SetStackCheckpoint
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
+from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -68,6 +73,8 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             project has none of the stack's services, and so is probably another one.
         pull: whether to look up all tags again, so that services with a new image are updated.
         dry_run: whether to return the changes without making them.
+        stage: with `first`, the deletions, and the moves of domains and ports between apps, are left for the same
+            request with `last`, which you send when the apps are healthy. By default, all changes are made at once.
     """
 
     compose: dict[str, Any]
@@ -75,6 +82,20 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     prune: bool | None = None
     pull: bool = False
     dry_run: bool = False
+    stage: Stage | None = None
+
+
+class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Why a deploy is taken back. The body may be left out.
+
+    Attributes:
+        checkpoint: from the answer of the deploy. The request is refused if another deploy has followed.
+        failed: the apps and jobs that have failed. Nothing is done unless the deploy has changed one of them that
+            worked before. An empty list stands for a failure of the deploy itself.
+    """
+
+    checkpoint: str | None = None
+    failed: list[str] | None = None
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
@@ -82,12 +103,16 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         warnings: what the stack does otherwise than its author may expect.
+        deferred: the changes that the first stage has left for the last.
+        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
     """
 
     name: str
     message: str
     objects: list[DeployedObject]
     warnings: list[str]
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None
 
 
 def _visible(context: ReadContext, name: str) -> bool:
@@ -150,7 +175,10 @@ async def deploy_stack(call: Call) -> Response:
         " with --prune to delete them, or give this project a name of its own"
     )
     try:
-        done = await deploy(call, name, objects, owner=Owner(LABEL, name), prune=prune, dry_run=body.dry_run, more=more)
+        owner = Owner(LABEL, name)
+        done = await deploy(
+            call, name, objects, owner=owner, prune=prune, dry_run=body.dry_run, stage=body.stage, more=more
+        )
     except* Conflict as errors:
         if not strangers:
             raise
@@ -164,7 +192,8 @@ async def deploy_stack(call: Call) -> Response:
             " ends that"
         )
     message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
-    return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=[*done.warnings, *warnings]))
+    done = replace(done, warnings=[*done.warnings, *warnings])
+    return Response(StackAnswer(name=name, message=message, **asdict(done)))
 
 
 def _traefik(state: State, stack: str) -> str:
@@ -196,6 +225,32 @@ def parse_stack_name(text: str) -> str:
         raise InvalidRequest(
             f"expected a stack name of lowercase letters, digits, dots, dashes and underscores, got {text!r}"
         ) from None
+
+
+async def revert_stack(call: Call) -> Response:
+    """Return all apps, jobs and network policies that the last deploy has changed to what they were before, as one
+    change. The data in volumes stays as it is. Without `failed`, a second request undoes the first."""
+    body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
+    _require_visible_apps(call)
+    name, state = call.path["stack_name"], call.state
+    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
+    known = state.last_deploys.get(name)
+    if known is None and body.failed is None:
+        raise Conflict(f"stack {name!r} has no deploy to take back; `hivemind app rollback` returns a single service")
+    if known is not None and body.checkpoint not in (None, known.id):
+        raise Conflict(f"stack {name!r} was deployed again meanwhile, so nothing is taken back")
+    is_foreign = known is not None and call.identity.run is not None and not known.is_of_run
+    if known is None or is_foreign or (body.failed and not has_broken(known.before, body.failed)):
+        return Response(StackAnswer(name=name, message="There was nothing to take back", objects=[], warnings=[]))
+    planned, warnings = await trio.to_thread.run_sync(
+        partial(plan_return, state, name, known.before, is_asked=body.failed is None)
+    )
+    before = note_objects(state, name, list_names(planned)) if body.failed is None else known.earlier
+    checkpoint = None if before is None else StackCheckpoint(stack=name, id=make_id(), before=before)
+    more = await plan_earlier_files(call, name, known.before.files_version)
+    done = await carry_out(call, planned, more, SetStackCheckpoint(name, checkpoint))
+    message = "Stack is returning to what it was before"
+    return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=warnings))
 
 
 async def read_compose_file(call: Call) -> Response:
@@ -358,6 +413,16 @@ ROUTES = (
         handler=read_compose_file,
         body=ComposeFiles,
         answer=ComposeAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/revert",
+        access=Access.SELF,
+        handler=revert_stack,
+        body=StackRevertBody,
+        answer=StackAnswer,
         batchable=False,
         replicated=False,
     ),

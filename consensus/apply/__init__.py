@@ -34,6 +34,7 @@ network_policy.py  network policies
 node.py            nodes; subnets.py: their part of the overlay's range
 origin.py          the conditions of a user's command, its idempotency key and its audit note
 pipeline.py        pipelines; pipeline_run.py: their runs
+stack.py           the checkpoints of stacks
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
@@ -98,6 +99,7 @@ from consensus.apply import (
     security_policy,
     service,
     setting,
+    stack,
     subnets,
     task,
     tenant,
@@ -305,6 +307,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.PushToPipeline: pipeline.push,
     commands.ReportPoll: pipeline.report_poll,
     commands.WatchStackFiles: pipeline.watch_files,
+    commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,
     commands.AdvancePreview: preview.advance,

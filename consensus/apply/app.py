@@ -15,6 +15,7 @@ from consensus.apply.rollout import end_with_app, scale_deployment
 from consensus.apply.security_policy import refused_images
 from consensus.apply.service import end_unused, port_taken, serve_app
 from consensus.apply.slots import free_slots, surplus, wanted_by_slot
+from consensus.apply.stack import forget_with_last_app
 from consensus.apply.task import mint_task, retire
 from consensus.apply.volume import provide_volumes, volume_taken
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
@@ -327,4 +328,5 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     for task_id in nsmallest(TASKS_AT_ONCE, draft.state.task_ids_by_app.get(app.name, ())):
         retire(draft, draft.state.tasks[task_id])
     end_unused(draft, app.service_names, app.name)
+    forget_with_last_app(draft, app.spec.namespace)
     return Done()

@@ -22,7 +22,7 @@ from consensus.commands import (
     PromoteDeployment,
     RollbackDeployment,
 )
-from consensus.log.features import FIELDS_SINCE, REPEATED_ROLLBACKS
+from consensus.log.features import FIELDS_SINCE, REPEATED_ROLLBACKS, WHOLE_DEPLOYS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
@@ -288,8 +288,12 @@ def rollback(draft: Draft, command: RollbackDeployment) -> AnyOutcome:
             return refusal
     elif deployment.status not in (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED):
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is nothing to roll back")
-    elif (refusal := route_conflict(draft, draft.state.specs[app.name, deployment.old_revision])) is not None:
-        return refusal
+    else:
+        # A change in place frees the old routes and ports at once.
+        old = draft.state.specs[app.name, deployment.old_revision]
+        moves = deployment.in_place and draft.state.feature_level >= WHOLE_DEPLOYS
+        if (refusal := route_conflict(draft, old) or (port_conflict(draft, old) if moves else None)) is not None:
+            return refusal
     deployment = rollout.turn_back(draft, app, deployment, "rolled back by hand")
     rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from consensus.apply import alert, rows
 from consensus.apply.draft import Draft
 from consensus.apply.pipeline_run import begin, end_as, resolve_alert, runs_of
+from consensus.apply.stack import forget_checkpoint
 from consensus.commands import (
     CreatePipeline,
     DeletePipeline,
@@ -151,6 +152,8 @@ def remove(draft: Draft, name: str) -> Done:
     resolve_alert(draft, name)
     alert.resolve_kind(draft, AlertKind.POLL_FAILED, name)
     draft.emit(EventType.PIPELINE_DELETED, [f"pipeline/{name}"], name=name)
+    if (pipeline := draft.state.pipelines[name]).spec.stack_config is not None:
+        forget_checkpoint(draft, pipeline.namespace)
     draft.delete(Pipeline, name)
     return Done()
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from consensus.apply import alert, app, deployment, naming
 from consensus.apply.draft import Draft
+from consensus.apply.stack import forget_checkpoint
 from consensus.commands import (
     AdvancePipelineRun,
     AssignPipelineRun,
@@ -179,6 +180,7 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
         commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
     )
     draft.put(replace(pipeline, deployed=deployed))
+    forget_checkpoint(draft, pipeline.namespace)
 
 
 def _raise_alert(draft: Draft, run: PipelineRun) -> None:
@@ -315,7 +317,7 @@ def cancel(draft: Draft, command: CancelPipelineRun) -> AnyOutcome:
         return not_found("run", command.run_id)
     if run.status.ended:
         return conflict(f"run {run.id!r} has ended: {run.status}")
-    return end_as(draft, run, PipelineRunStatus.CANCELED, "")
+    return end_as(draft, run, PipelineRunStatus.CANCELED, command.message)
 
 
 def rerun(draft: Draft, command: RerunPipeline) -> AnyOutcome:

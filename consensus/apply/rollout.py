@@ -18,7 +18,7 @@ from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
 from consensus.apply.task import retire
 from consensus.apply.volume import provide_volumes
-from consensus.log.features import ENDING_APPS, MEASURED_STATES, PUBLISH_MODES, RETURNS_TO_STANDBY
+from consensus.log.features import ENDING_APPS, MEASURED_STATES, PUBLISH_MODES, RETURNS_TO_STANDBY, WHOLE_DEPLOYS
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
@@ -83,7 +83,7 @@ def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
 def alike(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Whether replicas of one spec are also valid replicas of the other."""
     same = {name: getattr(one, name) for name in _NOT_OF_REPLICAS}
-    if state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(one.ports, other.ports):
+    if state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(state, one.ports, other.ports):
         same["ports"] = one.ports
     return without_live_pins(one) == without_live_pins(replace(other, **same))
 
@@ -96,10 +96,11 @@ def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
     return alike(state, before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
 
 
-def _differ_only_on_nodes(before: Sequence[Port], after: Sequence[Port]) -> bool:
-    """Whether the ports are equal except for `mode` and `host_address`, which no container knows."""
+def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:
+    """Whether the ports are equal except for how the nodes publish them, which no container knows."""
+    moves = state.feature_level >= WHOLE_DEPLOYS
     return len(before) == len(after) and all(
-        old == new or old == replace(new, mode=old.mode, host_address=old.host_address)
+        old == new or (old.unpublished == new.unpublished and (moves or old.host_port == new.host_port))
         for old, new in zip(before, after, strict=True)
     )
 

@@ -26,6 +26,7 @@ network_policy.py  network policies
 node.py            nodes
 overlay.py         the overlay
 pipeline.py        pipelines and their runs
+stack.py           the way back from the deploy of a stack
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
@@ -192,6 +193,7 @@ from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.security_policy import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.commands.service import CreateService, DeleteService, UpdateService
 from consensus.commands.setting import ChangeSettings, SetSetting, UnsetSetting
+from consensus.commands.stack import SetStackCheckpoint
 from consensus.commands.task import (
     CreateTasks,
     PlaceTasks,
@@ -464,6 +466,7 @@ AnyCommand = (
     | PushToPipeline
     | ReportPoll
     | WatchStackFiles
+    | SetStackCheckpoint
     | RecordPullRequest
     | EndPreview
     | AdvancePreview

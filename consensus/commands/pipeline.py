@@ -100,10 +100,11 @@ class WatchStackFiles(Command, frozen=True):
     is_whole: bool
 
 
-class CancelPipelineRun(Command, frozen=True):
-    """Ends a run, at a user's request. A deployment that has begun goes on."""
+class CancelPipelineRun(Command, frozen=True, omit_defaults=True):
+    """Ends a run, at a user's request or for a newer run. A deployment that has begun goes on."""
 
     run_id: str
+    message: str = ""
 
 
 class AssignPipelineRun(Command, frozen=True):

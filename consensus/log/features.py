@@ -25,6 +25,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from consensus.commands import StartNode
 from consensus.commands.access import MarkAuditExport
 from consensus.commands.address import AnnounceHolder, AssignAddress
 from consensus.commands.alert_receiver import RecordSentAlerts
@@ -104,6 +105,7 @@ from consensus.commands.second_factor import (
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.service import CreateService
 from consensus.commands.setting import ChangeSettings
+from consensus.commands.stack import SetStackCheckpoint
 from consensus.commands.task import Placement, RemoveTasks, TaskReport
 from consensus.commands.tenant import (
     AssignNamespace,
@@ -256,6 +258,8 @@ UNDO = 5
 """From this level on, what replaces a volume's data keeps it for a while, and the state has the loads of dumps."""
 OBSERVED_SYNC = 5
 """From this level on, the state says when a repository was last read, and which of its files a stack has read."""
+WHOLE_DEPLOYS = 5
+"""From this level on, a stack has a checkpoint to return to, and a published port changes without new replicas."""
 VERIFIED_BACKUPS = 5
 """From this level on, backup schedules can read their backups back."""
 COMPARED_AGES = 5
@@ -383,6 +387,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     BeginVerification: VERIFIED_BACKUPS,
     ReportPoll: OBSERVED_SYNC,
     WatchStackFiles: OBSERVED_SYNC,
+    SetStackCheckpoint: WHOLE_DEPLOYS,
     EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,
     FinishHandover: 4,
@@ -522,6 +527,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BindVolume, "cause"): UNDO,
     (RenewCopy, "load"): UNDO,
     (RemoveNode, "unless_last"): 5,
+    (StartNode, "not_serving"): AWAITED_REPLICAS,
+    (CancelPipelineRun, "message"): WHOLE_DEPLOYS,
     (EndBackup, "stored_number"): COMPARED_AGES,
     (BackupSpec, "verify_schedule"): VERIFIED_BACKUPS,
 }

@@ -6,8 +6,12 @@ from msgspec import Struct
 
 from consensus.log.features import MEASURED_STATES
 from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ComingPorts
 from consensus.model.task import Task
 from consensus.store.state import State
+
+_NONE = ComingPorts()
 
 
 class AwaitedPorts(Struct, frozen=True, kw_only=True):
@@ -41,9 +45,12 @@ def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
     # Further specs of one entry have negative revisions, see `Draft.put_spec`.
     index = task.revision if task.revision > 0 else -task.revision // 64
     holds_traffic = upgrade is None or index > upgrade.index
-    if spec.routed_ports:
-        return AwaitedPorts(replica=task.name, tcp=spec.routed_ports, is_routed=True, holds_traffic=holds_traffic)
+    checkpoint = state.last_deploys.get(spec.namespace)
+    coming = _NONE if checkpoint is None else checkpoint.coming_ports.get(short(task.app), _NONE)
+    if routed := spec.routed_ports.union(coming.routed):
+        return AwaitedPorts(replica=task.name, tcp=routed, is_routed=True, holds_traffic=holds_traffic)
     tcp, udp = (spec.published_container_ports.get(protocol, frozenset()) for protocol in ("tcp", "udp"))
+    tcp = tcp.union(coming.published)
     return AwaitedPorts(replica=task.name, tcp=tcp, udp=udp, holds_traffic=holds_traffic) if tcp else None
 
 

@@ -55,6 +55,7 @@ from consensus.model.secret import DataKey, Secret, SecretAccess, SecretVersion
 from consensus.model.security_policy import SecurityPolicy
 from consensus.model.service import Service
 from consensus.model.setting import Setting
+from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.task import Task
 from consensus.model.tenant import Tenant, Use
 from consensus.model.update_snapshot import UpdateSnapshots
@@ -202,6 +203,7 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, Preview], Table(key="id", kind="preview", namespace=lambda _, row: row.stack, level=4)
     ] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
+    last_deploys: Annotated[Map[str, StackCheckpoint], Table(key="stack", level=5)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()
@@ -555,7 +557,10 @@ class State(Struct, frozen=True, kw_only=True):
         apps."""
         for name in sorted(name for name in self.changing_apps if name != but):
             deployment = self.find_deployment(self.apps[name])
-            for revision in () if deployment is None else (deployment.old_revision, *deployment.new_revisions):
+            # When nothing can fail any more, the old ports are free. Before level 5, they cannot differ.
+            if deployment is None or (deployment.in_place and deployment.promoted and self.feature_level >= 5):
+                continue
+            for revision in (deployment.old_revision, *deployment.new_revisions):
                 yield name, self.specs[name, revision]
 
     def map_priority_classes(self) -> dict[str, PriorityClass]:

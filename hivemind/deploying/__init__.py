@@ -19,7 +19,9 @@ input_files.py      reads paths, standard input and URLs
 manifests.py        reads Kubernetes manifests
 older_nodes.py      deploys to nodes that refuse the newer fields of mounts
 orders.py           what a user has said about conflicts between folders and their volumes
+outcome.py          waits for a stack's deploy, and then finishes it or takes it back
 project.py          deploys a compose project, or plans that
 project_files.py    reads a compose project with the local files that it mounts
 services.py         which services of a compose project are deployed, and with how many replicas
+sops.py             decrypts the files that SOPS has encrypted
 """

@@ -13,6 +13,7 @@ from api.formats.text_files import decode_file
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.input_files import URLS, download, read
+from hivemind.deploying.sops import Keyring
 
 
 def send(
@@ -44,7 +45,7 @@ def pack_chart(path: Path) -> bytes:
         raise click.UsageError(f"CHART: {path}: {error}") from None
 
 
-def load_values(file: str) -> dict[str, Any]:
+def load_values(file: str, keyring: Keyring | None = None) -> dict[str, Any]:
     """Return the values in a file or at a URL, as Helm reads them."""
     import yaml
 
@@ -53,7 +54,7 @@ def load_values(file: str) -> dict[str, Any]:
 
     try:
         data = download(file, "--values") if file.startswith(URLS) else read(Path(file))
-        values = go_yaml.load(decode_file(data)) or {}
+        values = go_yaml.load(decode_file((keyring or Keyring.from_environment()).open(Path(file), data))) or {}
     except OSError as error:
         raise click.UsageError(f"--values: {file}: {error.strerror}") from error
     except TooLarge as error:

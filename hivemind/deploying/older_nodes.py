@@ -1,4 +1,4 @@
-"""Deploys of stacks to nodes below feature level 4, which refuse the newer fields of mounts."""
+"""Deploys of stacks to nodes of older versions, which refuse stages, and below level 4 the newer fields of mounts."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _REFUSAL = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
+_NO_STAGES = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
 
 
 async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *, quiet: bool) -> Any:
@@ -24,6 +25,8 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *
     try:
         return await client.put(path, body)
     except ApiError as error:
+        if "stage" in body and _NO_STAGES.search(str(error)):
+            return await put_stack(client, path, _drop(body, "stage"), quiet=quiet)
         if not _REFUSAL.search(str(error)):
             raise
     services, source = body["compose"]["services"], body["source"]

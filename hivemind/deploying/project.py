@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.orders import Orders
+from hivemind.deploying.outcome import Begun
 from hivemind.deploying.project_files import fetch_volumes
 from hivemind.terminal.remarks import print_remark, warn
 
@@ -31,11 +33,12 @@ def deploy_project(
     pull: bool = False,
     build: bool | None = None,
     force_recreate: bool = False,
-) -> dict[str, Any]:
-    """Build the images, copy the folders and deploy the services. Returns the cluster's answer, without waiting.
+    in_stages: bool = True,
+) -> Begun:
+    """Build the images, copy the folders and deploy the services, without waiting.
 
-    `whole` also has the services that were not chosen, on whose images others may build. The other arguments are the
-    flags of ``stack deploy``.
+    `whole` also has the services that were not chosen, on whose images others may build. `in_stages`: whether the
+    caller will wait and finish the deploy. The other arguments are the flags of ``stack deploy``.
     """
     from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
 
@@ -54,12 +57,12 @@ def deploy_project(
         _put(connection, project, prune=prune, dry_run=True)
     has_folders = project.folders or orders.overwrite or orders.keep
     copied, readers = _update_folders(own, project, orders, dry_run=False) if has_folders else ({}, set())
-    answer = _put(connection, project, prune=prune, pull=pull, source=source)
+    answer = _put(connection, project, prune=prune, pull=pull, source=source, stage="first" if in_stages else None)
     _note_differences(answer)
     outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
     if restarted := _add_folder_changes(answer, copied, outdated):
         own.ask(lambda client: _restart(client, restarted))
-    return answer
+    return Begun(answer, partial(_put, connection, project, prune=prune, source=source, stage="last", quiet=True))
 
 
 def plan_project(
@@ -132,9 +135,11 @@ def _put(
     dry_run: bool = False,
     quiet: bool = False,
     source: dict[str, Any] | None = None,
+    stage: str | None = None,
 ) -> dict[str, Any]:
-    body = {"compose": project.deployed_document, "source": source, "dry_run": dry_run}
-    # Released versions know neither null nor `pull`.
+    body: dict[str, Any] = {"compose": project.deployed_document, "source": source, "dry_run": dry_run}
+    # Released versions know neither null, nor `pull` and `stage`.
+    body |= {} if stage is None else {"stage": stage}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, quiet=quiet))
     for warning in () if quiet else answer["warnings"]:

@@ -13,6 +13,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import find_default_files
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.input_files import read
+from hivemind.deploying.sops import Keyring
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -28,12 +29,14 @@ def read_project(
     *,
     environment: Mapping[str, str] = os.environ,
     read_file: Callable[[Path], bytes] = read,
+    keyring: Keyring | None = None,
     check: Callable[[Project, Path], Project] = lambda project, folder: project,
 ) -> tuple[Project, dict[str, Any]]:
     """Return the project with the contents of its local files, and its files as they are written.
 
     With `connection`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
-    before the files that it mounts are read, and returns the project. Raises click.UsageError.
+    before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
+    Raises click.UsageError.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
@@ -43,9 +46,10 @@ def read_project(
     from api.views.stack import FOLDER_LABEL
 
     contents: dict[Path, bytes] = {}
+    decrypt = (keyring or Keyring.from_environment(environment)).open
 
     def remembered(path: Path) -> bytes:
-        contents[path] = read_file(path)
+        contents[path] = decrypt(path, read_file(path))
         return contents[path]
 
     try:
@@ -65,7 +69,8 @@ def read_project(
                 # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.
                 folder = chosen[0].absolute().parent
             volumes = fetch_volumes(connection, project.name)
-        project = embed_local_files(project, folder, {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes})
+        are_folders = {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes}
+        project = embed_local_files(project, folder, are_folders, open_secret=decrypt)
         source = collect_sources(
             project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
         )

@@ -11,26 +11,37 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import structlog
 import trio
 
 from api.auth import run_tokens
 from api.auth.access import SEE_ENV
 from api.auth.run_identity import TAKE_OVER, identify_run
+from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, PermissionDenied
 from api.resources.names import get_read_need
+from api.views.stack import find_files_secret
 from consensus import clock
-from consensus.log.features import OBSERVED_SYNC
-from consensus.model.deployment import DeploymentStatus
+from consensus.apply.pipeline_run import runs_of
+from consensus.apply.rollout import is_only_watched
+from consensus.log.features import OBSERVED_SYNC, WHOLE_DEPLOYS
+from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import DEPLOY, PipelineRun
+from consensus.model.pipeline_run import DEPLOY, PipelineRun, PipelineRunStatus
+from consensus.model.pipeline_stack import StackFormat
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 from hivemind.deploying.from_checkout.start import COMMAND
+from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.node.stack_variables import read_variables
 from runtime.backoff import Backoff
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.stack_order import TRY_AGAIN, StackOrder
 from runtime.pipelines.stack_process import run_order
 from runtime.pipelines.tools import StepFailed
+
+log = structlog.get_logger()
 
 _MOST_TRIES = 8
 
@@ -70,7 +81,7 @@ class StackDeploys:
         await scratch.mkdir()
         backoff = Backoff(first_s=2.0, last_s=60.0)
         for tries in range(1, _MOST_TRIES + 1):
-            await self._wait_for_rollouts(pipeline.namespace, progress)
+            await self._wait_for_rollouts(run, progress)
             self.check_owner(pipeline, run)
             variables = read_variables(config, partial(self._open_secret, pipeline.secret_namespace))
             progress.hide(variables.secret_values)
@@ -81,12 +92,15 @@ class StackDeploys:
                     config=config,
                     checkout=str(await trio.Path(checkout).resolve()),
                     scratch=str(await scratch.resolve()),
-                    variables=variables.values,
+                    variables={name: text for name, text in variables.values.items() if name != KEY_VARIABLE},
+                    age_keys=variables.values.get(KEY_VARIABLE, ""),
+                    last_format=_find_format(self._fsm.state, pipeline.namespace),
                     port=listener.socket.getsockname()[1],
                     token=run_tokens.issue(_make_claims(pipeline, run), self.key),
                 )
                 progress.hide([order.token])
-                code, reason, paths = await run_order(COMMAND, order, listener, self._to_api, progress)
+                give_way = partial(self._give_way, run, progress)
+                code, reason, paths = await run_order(COMMAND, order, listener, self._to_api, progress, give_way)
             if {*paths} != {*pipeline.read_paths} and self._fsm.state.feature_level >= OBSERVED_SYNC:
                 await progress.watch(paths, is_whole=code == 0)
             if code == 0:
@@ -96,21 +110,78 @@ class StackDeploys:
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
 
-    async def _wait_for_rollouts(self, namespace: str, progress: Progress) -> None:
-        """Wait until no app of the stack is being changed, as by a lost attempt. Paused rollouts wait for a user."""
-        index, shown = self._fsm.watch.index, ""
-        while rollout := self._find_rollout(namespace):
-            if rollout != shown:
-                shown = rollout
-                await progress.line(f"waiting for {rollout}, which changes the stack now")
+    async def _give_way(self, run: PipelineRun, progress: Progress) -> None:
+        """End the run, which only waits, when a newer one is to deploy. That may be the revert of a broken push."""
+        index = self._fsm.watch.index
+        while not (newer := _find_newer_run(self._fsm.state, run)):
+            index = await self._fsm.watch.wait_past(index)
+        try:
+            await progress.give_way(newer)
+        except StepFailed as refusal:
+            log.info("pipeline_run_ended_elsewhere", run=run.id, reason=str(refusal))
+
+    async def _wait_for_rollouts(self, run: PipelineRun, progress: Progress) -> None:
+        """Wait until no app of the stack is being changed, as by a lost attempt. Paused rollouts wait for a user.
+
+        The rollouts of canceled runs are undone instead, because they may be broken, and take minutes to fail.
+        """
+        index, shown, undone = self._fsm.watch.index, "", set[str]()
+        while True:
+            rollouts = _list_rollouts(self._fsm.state, run.namespace)
+            left = [each for each in rollouts if each.id not in undone and _is_abandoned(self._fsm.state, run, each)]
+            for each in left:
+                undone.add(each.id)
+                try:
+                    await progress.roll_back(each.id)
+                except StepFailed as refusal:
+                    await progress.line(f"{each.id} of an earlier run cannot be rolled back: {refusal}")
+            awaited = [each.id for each in rollouts if each in left or _is_awaited(self._fsm.state, each)]
+            if not awaited:
+                return
+            if min(awaited) != shown:
+                shown = min(awaited)
+                await progress.line(f"waiting for {shown}, which changes the stack now")
             index = await self._fsm.watch.wait_past(index)
 
-    def _find_rollout(self, namespace: str) -> str:
-        state = self._fsm.state
-        changing = map(state.apps.__getitem__, state.changing_apps)
-        found = (state.find_deployment(app) for app in changing if app.spec.namespace == namespace)
-        active = (each for each in found if each is not None and each.status.active)
-        return min((each.id for each in active if each.status is not DeploymentStatus.PAUSED), default="")
+
+def _find_newer_run(state: State, run: PipelineRun) -> PipelineRun | None:
+    if state.feature_level < WHOLE_DEPLOYS:
+        return None
+    newer = (each for each in runs_of(state, run.pipeline) if each.number > run.number and not each.status.ended)
+    return next((each for each in newer if each.reason != "schedule"), None)
+
+
+def _list_rollouts(state: State, namespace: str) -> list[Deployment]:
+    changing = map(state.apps.__getitem__, state.changing_apps)
+    found = (state.find_deployment(app) for app in changing if app.spec.namespace == namespace)
+    return [each for each in found if each is not None and each.status.active]
+
+
+def _is_awaited(state: State, rollout: Deployment) -> bool:
+    return rollout.status is not DeploymentStatus.PAUSED and not is_only_watched(state, rollout)
+
+
+def _is_abandoned(state: State, run: PipelineRun, rollout: Deployment) -> bool:
+    """Return whether a canceled run has begun the rollout, and it is safe to undo: a migration must run to its end."""
+    is_migrating = rollout.one_shot or (rollout.step == 0 and rollout.status is not DeploymentStatus.PAUSED)
+    if is_migrating or rollout.promoted or rollout.reason or rollout.status is DeploymentStatus.ROLLING_BACK:
+        return False
+    return any(
+        each.status is PipelineRunStatus.CANCELED
+        and each.step == DEPLOY
+        and each.steps[-1].begun_at_s <= rollout.created_at_s <= (each.ended_at_s or 0.0)
+        for each in runs_of(state, run.pipeline)
+    )
+
+
+def _find_format(state: State, stack: str) -> StackFormat | None:
+    """Return the format of the deploy that has made the stack's apps, as far as the state shows it."""
+    pipeline = find_stack_pipeline(state, stack)
+    if pipeline is None or pipeline.deployed is None or pipeline.deployed.at_s < pipeline.updated_at_s:
+        return None
+    if find_release_secret(state, stack, stack) is not None:
+        return "helm"
+    return None if find_files_secret(state, stack) is None else "compose"
 
 
 def _make_claims(pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.pipeline_stack import PipelineStack, StackFormat
 
 TRY_AGAIN = 75
 """The exit code if the cluster gave no answer, as during an election: EX_TEMPFAIL of sysexits.h."""
@@ -12,6 +12,10 @@ REASON = "\x1e"
 """Begins the line of the output that says why the deploy has failed."""
 READ = "\x1f"
 """Begins each line of the output that names a path which the deploy has read outside of the stack's folder."""
+HIDE = "\x1c"
+"""Begins each line of the output with a decrypted value, which the log must not show."""
+WAITS = "\x1d"
+"""The line of the output after which the deploy waits for its apps. Ending it then does no harm."""
 
 
 class StackOrder(Struct, frozen=True, kw_only=True):
@@ -21,6 +25,8 @@ class StackOrder(Struct, frozen=True, kw_only=True):
         checkout: the absolute path of the repository's files, without links.
         scratch: an empty directory, the only one in which the process may write.
         variables: for the files, with the values of secrets.
+        age_keys: for the files that SOPS has encrypted. Files cannot read them as a variable.
+        last_format: of the deploy that has made the stack's apps; None if there are none.
         port: of the API, at 127.0.0.1.
         token: the run's, for the API.
     """
@@ -30,5 +36,7 @@ class StackOrder(Struct, frozen=True, kw_only=True):
     checkout: str
     scratch: str
     variables: dict[str, str]
+    age_keys: str = ""
+    last_format: StackFormat | None = None
     port: int
     token: str

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 import trio
 
 from runtime import oom_scores
 from runtime.pipelines.progress import Progress
-from runtime.pipelines.stack_order import READ, REASON, StackOrder
+from runtime.pipelines.stack_order import HIDE, READ, REASON, WAITS, StackOrder
 
 
 async def run_order(
@@ -19,8 +19,9 @@ async def run_order(
     listener: trio.SocketListener,
     to_api: trio.abc.SendChannel[trio.SocketStream],
     progress: Progress,
+    while_waiting: Callable[[], Awaitable[None]],
 ) -> tuple[int, str, list[str]]:
-    """Run `command`, and pass the connections of `listener` on meanwhile.
+    """Run `command`, and pass the connections of `listener` on meanwhile. `while_waiting` runs from the line WAITS on.
 
     Returns the exit code, the reason of a failure, and the paths that it has read (see READ). Raises OSError.
     """
@@ -38,7 +39,7 @@ async def run_order(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_accept, listener, to_api)
             nursery.start_soon(_send_order, process.stdin, order)
-            reason, paths = await _copy_output(process.stdout, progress)
+            reason, paths = await _copy_output(process.stdout, progress, lambda: nursery.start_soon(while_waiting))
             code = await process.wait()
             nursery.cancel_scope.cancel()
     finally:
@@ -68,7 +69,9 @@ async def _send_order(stdin: trio.abc.SendStream, order: StackOrder) -> None:
             return  # The process has ended at its start, and its output says why.
 
 
-async def _copy_output(output: trio.abc.ReceiveStream, progress: Progress) -> tuple[str, list[str]]:
+async def _copy_output(
+    output: trio.abc.ReceiveStream, progress: Progress, waits: Callable[[], None]
+) -> tuple[str, list[str]]:
     """Add the output to the log in whole lines, so that secrets are found. Returns the lines of REASON and READ."""
     rest, reason, paths = b"", "", list[str]()
     async for piece in output:
@@ -76,7 +79,10 @@ async def _copy_output(output: trio.abc.ReceiveStream, progress: Progress) -> tu
         lines = [line.decode(errors="replace") for line in whole]
         reason = next((line.removeprefix(REASON) for line in reversed(lines) if line.startswith(REASON)), reason)
         paths += (line.removeprefix(READ) for line in lines if line.startswith(READ))
-        await progress.show([line for line in lines if not line.startswith((REASON, READ))])
-    if rest:
+        progress.hide(line.removeprefix(HIDE) for line in lines if line.startswith(HIDE))
+        await progress.show([line for line in lines if not line.startswith((REASON, READ, HIDE, WAITS))])
+        if WAITS in lines:
+            waits()
+    if rest and not rest.startswith(HIDE.encode()):
         await progress.line(rest.decode(errors="replace"))
-    return reason, paths
+    return progress.without_hidden(reason), paths

@@ -55,6 +55,7 @@ COMMANDS_ABOUT_ALL = {
     "DeleteTenant": "counts or deletes all that the tenant has",
     "SuspendTenant": "stops all that the tenant runs",
     "AssignNamespace": "has the leader look at all of the tenant's apps again",
+    "UpdateTenant": "likewise",
 }
 
 

@@ -115,9 +115,12 @@ async def test_two_keys_with_one_name_are_one_volume(admin: Any, world: Any) -> 
     [
         (
             {"services": {"a": {"image": "a", "environment": {"PASSWORD": CIPHERTEXT}}}},
-            "variable PASSWORD: is encrypted",
+            "variable PASSWORD: is ciphertext of SOPS",
         ),
-        ({"services": {"a": {"image": "a"}}, "secrets": {"key": {"content": CIPHERTEXT}}}, "secret key: is encrypted"),
+        (
+            {"services": {"a": {"image": "a"}}, "secrets": {"key": {"content": CIPHERTEXT}}},
+            "secret key: is ciphertext of SOPS",
+        ),
         (
             {"services": {"a": {"image": "a"}}, "x-hivemind": {"image_updates": "NOTIFY"}},
             "expected one of auto, notify",

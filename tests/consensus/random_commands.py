@@ -34,6 +34,7 @@ from consensus.model.run import JobRunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
 from consensus.model.ssh import PinnedHostKey
+from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.strategy import (
     ABTesting,
     BlueGreen,
@@ -393,6 +394,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.EndPreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
+    lambda rng, _: c.SetStackCheckpoint("default", None),
+    lambda rng, _: c.SetStackCheckpoint("default", StackCheckpoint(stack="default", id="1", before=ReplacedObjects())),
     lambda rng, _: c.WatchStackFiles(rng.choice(_PIPELINES), (rng.choice("ab."),), rng.random() < 0.5),
     lambda rng, _: c.PushToPipeline(rng.choice(_PIPELINES), rng.choice("xyz"), Commit(hash=rng.choice("ab") * 40)),
     lambda rng, state: c.AssignPipelineRun(_some_pipeline_run(rng, state), rng.choice(_NODES)),

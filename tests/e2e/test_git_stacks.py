@@ -139,6 +139,46 @@ def test_a_push_is_deployed_and_its_commit_gets_the_status(cluster, server):
     site.wait_for_page("news.test", "two")
 
 
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        pytest.param("{test: [CMD, test, -f, /www/none], interval: 2s, start_period: 10m}", id="red check"),
+        pytest.param("{disable: true}\n    command: [sh, -c, exit 3]", id="exit", marks=pytest.mark.soak),
+    ],
+)
+def test_a_renamed_and_broken_service_fails_no_request_and_its_revert_does_not_wait(cluster, server, figure, mistake):
+    site = Site(cluster, server, f"blog{len(mistake)}")
+    push, domain = site.repository.push, f"{site.name}.test"
+    first = push("One", {"compose.yaml": site.compose, "Dockerfile": DOCKERFILE, "page": "one"})
+    source = ["--repository", site.repository.url, "--repository-secret", "token", "--commit-status", "gitea"]
+    site.run("stack", "deploy", site.name, *source)
+    site.add_webhook()
+    site.wait_for_status(first, "success")
+    site.wait_for_page(domain, "one")
+    renamed = site.compose.replace("  web:", "  front:")
+
+    def list_apps() -> set[str]:
+        return {app["name"] for app in site.get("/apps", namespace=site.name)["apps"]}
+
+    def push_all() -> None:
+        push("Broken", {"compose.yaml": renamed.replace("{test: [CMD, test, -f, /www/word], interval: 2s}", mistake)})
+        wait_until(lambda: "front" in list_apps(), PATIENCE_S, "the broken service", poll_s=0.1)
+        revert, start_s = push("Revert", {"compose.yaml": site.compose}), time.monotonic()
+        site.wait_for_status(revert, "success")
+        figure(f"from the push of a revert to its status at Gitea: {time.monotonic() - start_s:.0f} s")
+        assert list_apps() == {"web"}
+        site.wait_for_status(push("Renamed", {"compose.yaml": renamed}), "success")
+        assert list_apps() == {"front"}
+
+    with ThreadPoolExecutor(1) as pool:
+        pushes, answers = pool.submit(push_all), []
+        while wait([pushes], 0.1).not_done:
+            answers += [site.fetch(number, domain) for number in cluster.numbers]
+    pushes.result()
+    figure(f"{len(answers)} requests during a broken rename, its revert and a rename")
+    assert set(answers) == {(200, "one")}
+
+
 @pytest.mark.soak
 def test_a_stack_follows_pushes_and_survives_broken_ones(cluster, server, figure):
     site = Site(cluster, server, "shop")

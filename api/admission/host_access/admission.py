@@ -295,6 +295,10 @@ def _write_service(state: State, author: Author, command: commands.CreateService
             authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
 
 
+def _note_checkpoint(state: State, author: Author, command: commands.SetStackCheckpoint) -> None:
+    """Allow it: its specs reach nodes only by the commands of a return, which are checked for whoever asks for that."""
+
+
 CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
     commands.DeployApp: _create,
     commands.CreateJob: _create,
@@ -315,5 +319,6 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.TriggerBackup: _trigger_backup,
     commands.CreateService: _write_service,
     commands.UpdateService: _write_service,
+    commands.SetStackCheckpoint: _note_checkpoint,
 }
 """The commands that bring specs to nodes. A test fails if a command with such a spec is missing."""

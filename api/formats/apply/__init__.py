@@ -1,14 +1,17 @@
 """The engine that deploys compose projects, Kubernetes manifests and Helm releases, each as one change.
 
 changes.py    the operations that turn the stack that the cluster has into the wanted one
+checkpoints.py  what a deploy of a stack replaces, and the return to it
 ciphertext.py finds values that SOPS has encrypted
 deploying.py  carries out what a stack or manifests ask for, as one change
 endpoints.py  adapts the names of services to clusters that cannot give them stable addresses
 free_ports.py chooses the ports of the nodes that a file leaves open
 fields.py     the fields that a plan changes, for people to read
+moves.py      the domains and ports that move from one app to another
 notes.py      what a file asks for and Hivemind does otherwise
 older_mounts.py  the mounts in a cluster with nodes of an older version
 previews.py   what the preview of a pull request gets of its files
+stages.py     what a deploy leaves until its new services are healthy
 volume_policies.py  the copies and the failover that a file asks for its volumes
 wanted.py     the objects that a stack or manifests ask for
 """

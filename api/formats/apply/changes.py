@@ -10,9 +10,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
+from api.formats.apply.moves import Entrances, list_moving
 from api.formats.apply.notes import Note
 from api.formats.apply.volume_policies import describe_policy, list_policy_changes
 from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
+from consensus.apply.data_pins import without_live_pins
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec
 from consensus.log.features import ENDING_APPS
@@ -53,6 +55,7 @@ class Planned(Struct, frozen=True):
         deployment_id: the running deployment that already leads to what is wanted.
         before: the spec that an updated app or job has now, with its pins; or the row of another updated object.
         after: what it becomes, without pins.
+        release: an operation that comes before those of all objects, and frees the app's domains and ports for others.
         follow_ups: further operations of the same change, which come after those of all objects.
     """
 
@@ -64,6 +67,7 @@ class Planned(Struct, frozen=True):
     deployment_id: str | None = None
     before: Struct | None = None
     after: Struct | None = None
+    release: Operation | None = None
     follow_ups: tuple[Operation, ...] = ()
 
     def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
@@ -117,12 +121,8 @@ def plan_changes(
     yield from _plan_certificates(state, namespace, wanted)
     renewed = {(each.kind, each.name) for each in contents if each.verb == "update"}
     yield from _plan_policies(state, namespace, wanted, owner, prune=prune)
-
-    def keeps_routes(name: str) -> bool:
-        return name not in present or present[name].spec.route_keys <= wanted.apps[name].route_keys
-
-    # Apps that give up a domain come first, because another one may take it over.
-    for name in sorted(_sort_by_dependency(wanted.apps), key=keeps_routes):
+    moving = list_moving({name: app.spec for name, app in present.items()}, wanted.apps)
+    for name in _sort_by_dependency(wanted.apps):
         spec = wanted.apps[name]
         app = present.get(name)
         if app is None:
@@ -131,12 +131,22 @@ def plan_changes(
             yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
         planned = _plan_app(state, app, wanted, is_renewed=_uses(spec, renewed))
+        if name in moving and planned.spec is not None:
+            planned = replace(planned, release=_plan_release(state, app, moving[name]))
         # A further deployment decides by itself whether the failure is over.
         if dismisses and app.failed_rollout in state.deployments and not (planned.spec or planned.deployment_id):
             dismissal = _make_operation("POST", f"/deployments/{app.failed_rollout}/dismiss", namespace)
             planned = replace(planned, follow_ups=(*planned.follow_ups, dismissal))
         yield planned
     yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
+
+
+def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
+    """Plan a change that needs no new replicas, and so frees `moving` within the same log entry."""
+    spec = moving.remove_from(as_written(state, app.spec, pins=True))
+    if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
+        spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
+    return _make_operation("PUT", f"/apps/{short(app.name)}", app.spec.namespace, _make_body(spec))
 
 
 def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
@@ -151,8 +161,12 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
     start = _make_operation("POST", f"/apps/{name}/start", namespace)
 
     def is_wanted(present: AppSpec) -> bool:
+        if wanted.pins:
+            pinned = without_live_pins(as_written(state, present, pins=True))
+            sized = replace(spec, replicas=present.replicas) if is_unsized else spec
+            return _is_same(pinned, without_live_pins(sized))
         has_contents = not (is_renewed or any(_list_outdated_mounts(state, present)))
-        return has_contents and _is_present(state, present, spec, is_unsized=is_unsized)
+        return has_contents and is_present(state, present, spec, is_unsized=is_unsized)
 
     # Without a record of the stop, a start might bring another number of replicas than the file's.
     is_known = not resumes or app.name in state.stopped_apps
@@ -414,7 +428,7 @@ def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
         waiting += [name, *reversed(needed)]
 
 
-def _is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
+def is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
     """Return whether the app has the wanted spec already. `is_unsized`: whether any number of replicas will do."""
     wanted = replace(wanted, replicas=present.replicas) if is_unsized else wanted
     return _is_same(upgraded(as_written(state, present)), upgraded(wanted))

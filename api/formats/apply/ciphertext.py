@@ -9,7 +9,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
 
 _CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]*,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:\w+\]")
-_REFUSAL = "is encrypted by SOPS, which a deploy does not decrypt: give it the output of `sops decrypt`"
+_REFUSAL = "is ciphertext of SOPS: only whole env files, files of secrets and values of charts are decrypted"
 _MOST_NAMED = 5
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import trio
 from msgspec import Struct
@@ -13,6 +14,7 @@ from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.formats.apply.checkpoints import make_checkpoint
 from api.formats.apply.ciphertext import note_ciphertext
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
 from api.formats.apply.fields import PlanFields
@@ -20,9 +22,10 @@ from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.previews import adapt_to_preview
+from api.formats.apply.stages import Stage, hold_back
 from api.formats.apply.volume_policies import note_policies
 from api.formats.apply.wanted import Owner, Wanted
-from api.http.errors import Conflict, InvalidRequest, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
 from api.specs import data_body, image_pins
 from api.specs.anonymous_data import warn_of_loss
 from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
@@ -30,8 +33,10 @@ from api.specs.port_warnings import warn_of_host_mode
 from api.specs.secret_values import has_value
 from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
-from consensus.log.features import ANONYMOUS_VOLUMES, ENDING_APPS, NAMES_PER_NAMESPACE, PROJECT_MOUNTS
+from consensus.commands import SetStackCheckpoint
+from consensus.log.features import ANONYMOUS_VOLUMES, ENDING_APPS, NAMES_PER_NAMESPACE, PROJECT_MOUNTS, WHOLE_DEPLOYS
 from consensus.model.anonymous_volume import downgraded
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
@@ -62,10 +67,18 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
 
 
 class Deployed(Struct, frozen=True):
-    """`warnings`: what the objects do otherwise than their author may expect."""
+    """The result of a deploy.
+
+    Attributes:
+        warnings: what the objects do otherwise than their author may expect.
+        deferred: the changes that wait for the last stage.
+        checkpoint: the id of the checkpoint from which this deploy can be taken back.
+    """
 
     objects: list[DeployedObject]
     warnings: list[str]
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None
 
 
 async def deploy(
@@ -77,12 +90,13 @@ async def deploy(
     prune: bool = False,
     dry_run: bool = False,
     follows_hooks: bool = False,
+    stage: Stage | None = None,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
     """Create, update and delete objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
 
     `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
-    hooks, which a dry run leaves out, may first create what the objects need.
+    hooks, which a dry run leaves out, may first create what the objects need. `stage`: see `stages`.
 
     Raises:
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
@@ -108,7 +122,11 @@ async def deploy(
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes))
     # A rebuilt image of the cluster is a change, although its name is the same.
     wanted = _pin_all(wanted, image_pins.pin_held_images(call.state, wanted.workloads, namespace))
-    fresh = await image_pins.refresh(call, wanted.workloads, namespace, is_for_all=wanted.pulls)
+    if stage == "last":
+        # What the first stage has begun must not begin again.
+        wanted = replace(wanted, starts=False, repeated=frozenset())
+    followed = [] if stage == "last" else wanted.workloads
+    fresh = await image_pins.refresh(call, followed, namespace, is_for_all=wanted.pulls)
     wanted = _pin_all(wanted, fresh)
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
@@ -119,7 +137,7 @@ async def deploy(
     dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(_DISMISS).holds(namespace)
     state = call.state
 
-    def plan() -> list[Planned]:
+    def plan(wanted: Wanted) -> list[Planned]:
         try:
             found = plan_changes(
                 state, namespace, wanted, owner=owner, prune=prune, same_secrets=same_secrets, dismisses=dismisses
@@ -129,23 +147,47 @@ async def deploy(
             raise Conflict(str(error)) from None
 
     # In threads, because hundreds of apps take longer than the event loop may be held.
-    planned = await trio.to_thread.run_sync(plan)
+    planned = await trio.to_thread.run_sync(plan, wanted)
     # Look up all images at once. Otherwise, each operation would wait for its own.
     images = [
         image for each in planned if each.spec is not None for image in image_pins.list_unresolved_images(each.spec)
     ]
     pins = await image_pins.resolve(call, images, namespace)
 
-    planned = await trio.to_thread.run_sync(lambda: [each.complete_body(pins.pin_spec) for each in planned])
-    if dry_run and (changing := [each for each in planned if each.operation is not None]):
-        operations = [each.operation for each in changing if each.operation is not None]
-        await rehearse(call, operations, [f"{each.kind} {each.name}" for each in changing], applied=not follows_hooks)
+    def complete(planned: Sequence[Planned]) -> list[Planned]:
+        return [each.complete_body(pins.pin_spec) for each in planned]
+
+    planned = await trio.to_thread.run_sync(complete, planned)
+    is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
     if dry_run:
+        await _rehearse(call, planned, applied=not follows_hooks)
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields, pins) for each in planned])
         done = Deployed(objects, [])
+    elif is_of_stack and state.feature_level >= WHOLE_DEPLOYS:
+        first = (
+            await trio.to_thread.run_sync(hold_back, state, namespace, wanted, planned) if stage == "first" else None
+        )
+        now = planned
+        if first is not None:
+            await _rehearse(call, planned)
+            early = await trio.to_thread.run_sync(lambda wanted: complete(plan(wanted)), first.wanted)
+            try:
+                await _rehearse(call, early)
+                now = early
+            except* (Conflict, InvalidRequest, PermissionDenied):
+                # The old and the new cannot exist together, as within a quota.
+                first = None
+        mark = partial(make_checkpoint, stage=stage, first=first, is_of_run=call.identity.run is not None)
+        checkpoint = await trio.to_thread.run_sync(mark, state, namespace, now)
+        is_new = checkpoint not in (None, state.last_deploys.get(namespace))
+        done = replace(
+            await carry_out(call, now, more, SetStackCheckpoint(namespace, checkpoint) if is_new else None),
+            deferred=[] if first is None else [_describe_object(each) for each in first.deferred],
+            checkpoint=None if checkpoint is None else checkpoint.id,
+        )
     else:
-        done = await _carry_out(call, planned, more)
+        done = await carry_out(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
     ignored = [
@@ -156,7 +198,7 @@ async def deploy(
         *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
     ]
     of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
-    return Deployed(done.objects, [*map(str, wanted.notes), *done.warnings, *of_images, *ignored])
+    return replace(done, warnings=[*map(str, wanted.notes), *done.warnings, *of_images, *ignored])
 
 
 def _pin_all(wanted: Wanted, pins: image_pins.Pins) -> Wanted:
@@ -231,7 +273,7 @@ async def delete(
         ],
         {find_or_make_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
     )
-    return (await _carry_out(call, planned, more)).objects
+    return (await carry_out(call, planned, more)).objects
 
 
 def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
@@ -245,13 +287,29 @@ def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection
             raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
 
 
-async def _carry_out(call: Call, planned: Sequence[Planned], more: Mapping[str, Operation]) -> Deployed:
-    """The result has the warnings about the copies of volumes."""
-    operations = [each.operation for each in planned if each.operation is not None]
-    titles = [f"{each.kind} {each.name}" for each in planned if each.operation is not None]
-    operations += [*(operation for each in planned for operation in each.follow_ups), *more.values()]
-    titles += [*(f"{each.kind} {each.name}" for each in planned for _ in each.follow_ups), *more]
-    results = iter(await run_atomically(call, operations, titles=titles) if operations else ())
+def _list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
+    """Return the operations in their order, each with its title."""
+    steps = [
+        *((each, each.release) for each in planned),
+        *((each, each.operation) for each in planned),
+        *((each, operation) for each in planned for operation in each.follow_ups),
+    ]
+    return [(f"{each.kind} {each.name}", operation) for each, operation in steps if operation is not None]
+
+
+async def _rehearse(call: Call, planned: Sequence[Planned], *, applied: bool = True) -> None:
+    if steps := _list_steps(planned):
+        await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
+
+
+async def carry_out(
+    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], last: SetStackCheckpoint | None = None
+) -> Deployed:
+    """Make the changes as one. The result has the warnings about the copies of volumes. Raises ApiError."""
+    steps = [*_list_steps(planned), *more.items()]
+    operations, titles = [operation for _, operation in steps], [*(title for title, _ in steps), "checkpoint"]
+    done = await run_atomically(call, operations, titles=titles, last=last) if operations or last else []
+    results = iter(done[sum(each.release is not None for each in planned) :])
     answers = [(each, None if each.operation is None else next(results).data) for each in planned]
     warnings = [
         f"volume {each.name}: {warning}"

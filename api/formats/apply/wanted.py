@@ -73,6 +73,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
         pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
+        pins: whether the apps name the versions of their secrets and configs, as for a return to them.
         unsized: the apps whose number of replicas the file leaves open.
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.
@@ -89,6 +90,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     repeated: frozenset[str] = frozenset()
     starts: bool = False
     pulls: bool = False
+    pins: bool = False
     unsized: frozenset[str]
     unnumbered_ports: Mapping[str, Sequence[Port]] = {}
     policies: Mapping[str, NetworkPolicy] = {}

@@ -29,8 +29,8 @@ _EXTERNAL = "hivemind.external-volumes"
 """Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
 
 
-async def load_files(call: Call, stack: str) -> ComposeFiles | None:
-    """Return the files of the last deploy; None if it came without them.
+async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles | None:
+    """Return the files of the last deploy, or an earlier `version` of them; None if it came without them.
 
     Raises Unavailable if this node cannot open them.
     """
@@ -38,7 +38,7 @@ async def load_files(call: Call, stack: str) -> ComposeFiles | None:
     if row is None:
         return None
     try:
-        value = call.deps.secret_values.open(call.state, row.name, row.version)
+        value = call.deps.secret_values.open(call.state, row.name, version or row.version)
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
     return await trio.to_thread.run_sync(_unpack, value)
@@ -92,6 +92,15 @@ async def plan_storage(
             for name in given_up.split()
         ]
     return {f"secret {NAME}": operation} if needed else {}, warnings
+
+
+async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
+    """Return the operations that bring this version of the files back, by their titles; none if it is gone."""
+    row = find_files_secret(call.state, stack)
+    if row is None or version not in row.versions:
+        return {}
+    files = await load_files(call, stack, version)
+    return (await plan_storage(call, stack, files, external=row.labels.get(_EXTERNAL, "").split()))[0]
 
 
 def _pack(files: ComposeFiles) -> bytes:

@@ -33,13 +33,16 @@ class AsyncStackMethods(AsyncOperations):
         prune: bool | None = None,
         pull: bool | None = None,
         dry_run: bool | None = None,
+        stage: str | None = None,
     ) -> models.Stack:
         """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
         All objects change together, or none does. Updates of apps then proceed by their strategies. Services that
         were stopped, or have exited or failed, start again.
         """
-        body = given({"compose": compose, "source": source, "prune": prune, "pull": pull, "dry_run": dry_run})
+        body = given(
+            {"compose": compose, "source": source, "prune": prune, "pull": pull, "dry_run": dry_run, "stage": stage}
+        )
         return typed(await self.put(f"/stacks/{path_part(name)}", body), models.Stack)
 
     async def read_compose_file(
@@ -57,6 +60,15 @@ class AsyncStackMethods(AsyncOperations):
             {"file": file, "variables": variables, "environment": environment, "overrides": overrides, "files": files}
         )
         return typed(await self.post(f"/stacks/{path_part(name)}/compose", body), models.Compose)
+
+    async def revert_stack(
+        self, name: str, *, checkpoint: str | None = None, failed: Sequence[str] | None = None
+    ) -> models.Stack:
+        """Return all apps, jobs and network policies that the last deploy has changed to what they were before, as
+        one change. The data in volumes stays as it is. Without `failed`, a second request undoes the first.
+        """
+        body = given({"checkpoint": checkpoint, "failed": failed})
+        return typed(await self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)
 
     async def stop_stack(self, name: str) -> models.Stack:
         """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""

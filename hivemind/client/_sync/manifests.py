@@ -15,13 +15,18 @@ class SyncManifestMethods(SyncOperations):
     """The operations of manifests."""
 
     def apply_manifests(
-        self, objects: Sequence[Mapping[str, Any]], *, namespace: str | None = None, dry_run: bool | None = None
+        self,
+        objects: Sequence[Mapping[str, Any]],
+        *,
+        namespace: str | None = None,
+        dry_run: bool | None = None,
+        stage: str | None = None,
     ) -> models.Manifests:
         """Create or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests describe.
 
         All objects change together, or none does. Updates of apps then proceed by their strategies.
         """
-        body = given({"objects": objects, "namespace": namespace, "dry_run": dry_run})
+        body = given({"objects": objects, "namespace": namespace, "dry_run": dry_run, "stage": stage})
         return typed(self.post("/manifests", body), models.Manifests)
 
     def delete_manifests(

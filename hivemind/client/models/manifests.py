@@ -3,18 +3,26 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hivemind.client.models.stacks import DeployedObject
 
 
 class Manifests(Struct, frozen=True, kw_only=True):
-    """The changes, and `warnings` about what the objects do otherwise than on Kubernetes."""
+    """The changes.
+
+    Attributes:
+        warnings: what the objects do otherwise than on Kubernetes.
+        deferred: as in the answer to the deploy of a stack.
+        checkpoint: as in the answer to the deploy of a stack.
+    """
 
     namespace: str
     message: str
     objects: list[DeployedObject]
     warnings: list[str]
+    deferred: list[DeployedObject] = field(default_factory=list)
+    checkpoint: str | None = None
 
 
 class UnwantedManifests(Struct, frozen=True, kw_only=True):

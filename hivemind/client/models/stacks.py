@@ -117,6 +117,8 @@ class Stack(Struct, frozen=True, kw_only=True):
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         source: the git repository that it follows; null if it follows none.
         warnings: what the stack does otherwise than its author may expect.
+        deferred: the changes that the first stage has left for the last.
+        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
     """
 
     name: str
@@ -129,6 +131,8 @@ class Stack(Struct, frozen=True, kw_only=True):
     message: str
     objects: list[DeployedObject]
     warnings: list[str]
+    deferred: list[DeployedObject] = field(default_factory=list)
+    checkpoint: str | None = None
 
 
 class StackDetail(Struct, frozen=True, kw_only=True):

@@ -4,6 +4,5 @@ start.py        the script that the daemon runs
 main.py         reads the order, and turns errors into the reason of the run
 formats.py      finds the files, and deploys them as a compose project, as manifests or as a chart
 paths.py        refuses the paths of these files that lead out of the checkout
-rollouts.py     waits until all apps are healthy, and undoes the rollouts that are not
 confinement.py  keeps the process from other files, programs and servers, whatever its code asks for
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,14 +17,17 @@ from hivemind.deploying.changes import show_changes
 from hivemind.deploying.compose_files import find_files_in
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.from_checkout.paths import Checkout
-from hivemind.deploying.from_checkout.rollouts import READY_S, wait_until_healthy
 from hivemind.deploying.manifests import MANIFEST_ENDINGS, read_documents
 from hivemind.deploying.orders import Orders, make_deploy_command
+from hivemind.deploying.outcome import Begun, Watch, add_deferred
 from hivemind.deploying.project import deploy_project
 from hivemind.deploying.project_files import read_project
+from hivemind.deploying.sops import KEY_VARIABLE, Keyring
 from hivemind.terminal.remarks import warn
-from runtime.pipelines.stack_order import READ, StackOrder
+from runtime.pipelines.stack_order import HIDE, READ, WAITS, StackOrder
 
+READY_S = 600.0
+"""How long replicas and hooks may take. Rollouts have the deadlines of their strategies, and may wait for a user."""
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 
@@ -50,15 +54,22 @@ def _deploy_folder(connection: Connection, order: StackOrder, checkout: Checkout
         checkout.require(f"files[{i}]", file)
         if not file.exists():
             raise click.UsageError(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
-    match detect_format(checkout, folder, files) if config.format == "auto" else config.format:
+    kind = detect_format(checkout, folder, files) if config.format == "auto" else config.format
+    if config.format == "auto" and order.last_format not in (None, kind):
+        raise click.UsageError(
+            f"the stack was deployed as {order.last_format}, and its folder now looks like {kind}, which would delete"
+            f" its services: bring the files back, or confirm with `hivemind stack deploy {order.stack} --type {kind}`"
+        )
+    match kind:
         case "compose":
-            answer = _deploy_project(connection, order, checkout, files or _find_compose_files(checkout, folder, order))
+            begun = _deploy_project(connection, order, checkout, files or _find_compose_files(checkout, folder, order))
         case "helm":
-            answer = _deploy_chart(connection, order, folder, files)
+            begun = Begun(_deploy_chart(connection, order, folder, files))
         case _:
-            answer = _deploy_manifests(connection, order, checkout, files or _list_manifests(folder))
-    show_changes(connection, answer)
-    wait_until_healthy(connection, answer["objects"])
+            begun = _deploy_manifests(connection, order, checkout, files or _list_manifests(folder))
+    show_changes(connection, {**begun.answer, "objects": add_deferred(begun.answer)})
+    click.echo(WAITS)
+    Watch(connection, order.stack, READY_S, is_attended=False).conclude(begun)
 
 
 def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> str:
@@ -96,9 +107,16 @@ def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> 
     return found
 
 
-def _deploy_project(
-    connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
-) -> dict[str, Any]:
+def _make_keyring(order: StackOrder) -> Keyring:
+    def hide(value: str) -> None:
+        for line in value.splitlines():
+            click.echo(HIDE + line)
+
+    advice = f"store the key as a secret, and give --secret-variable {KEY_VARIABLE}=SECRET"
+    return Keyring(lambda: order.age_keys, advice, hide)
+
+
+def _deploy_project(connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> Begun:
     project, source = read_project(
         order.stack,
         [Path(os.path.normpath(file)) for file in files],
@@ -108,23 +126,26 @@ def _deploy_project(
         # Without it, `${PWD}/data` would be the directory /data of a node.
         environment={"PWD": os.getcwd(), **order.variables},
         read_file=checkout.read,
+        keyring=_make_keyring(order),
         check=checkout.check_project,
     )
     command = make_deploy_command(order.stack, order.config.files, order.config.profiles)
     return deploy_project(connection, project, source, Orders(command), prune=True)
 
 
-def _deploy_manifests(
-    connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
-) -> dict[str, Any]:
+def _deploy_manifests(connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> Begun:
     for file in files:
         checkout.require(str(file), file)
     objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
-    body = {"objects": objects, "namespace": order.stack}
-    answer: dict[str, Any] = connection.ask(lambda client: client.post("/manifests", body))
+
+    def send(stage: str) -> dict[str, Any]:
+        body = {"objects": objects, "namespace": order.stack, "stage": stage}
+        return dict(connection.ask(lambda client: client.post("/manifests", body)))
+
+    answer = send("first")
     for warning in answer["warnings"]:
         warn(warning)
-    return answer
+    return Begun(answer, partial(send, "last"))
 
 
 def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files: Sequence[Path]) -> dict[str, Any]:
@@ -134,7 +155,7 @@ def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files
 
     values: dict[str, Any] = {}
     for file in files:
-        values = overlay_values(values, fill_in(load_values(str(file)), order.variables))
+        values = overlay_values(values, fill_in(load_values(str(file), _make_keyring(order)), order.variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
     answer = install_or_upgrade(connection, order.stack, body)
     for warning in answer["warnings"]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from datetime import datetime
 from functools import partial
@@ -17,7 +16,7 @@ from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.waits.diagnosis import SERVING, explain, has_finding, is_failing
-from hivemind.deploying.waits.polling import look_on_events
+from hivemind.deploying.waits.polling import Undecided, look_on_events
 from hivemind.deploying.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt, warn
@@ -89,7 +88,7 @@ def wait_for_replicas(
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
             explain(connection, result.culprit or name)
-            sys.exit(Exit.GENERAL)
+            raise (SystemExit if result.is_final else Undecided)(Exit.GENERAL)
     for text in result.warnings if connection.output == "table" else ():
         warn(text)
     if result.rollout:

@@ -15,6 +15,10 @@ _PAUSE_S = 0.7
 """Keeps a long wait under the API's 100 requests a minute."""
 
 
+class Undecided(SystemExit):
+    """Ends a wait for something that may still succeed, because the time is over or it waits for a person."""
+
+
 async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
     """Call `look` until it returns True, for at most `timeout_s`."""
     with trio.move_on_after(timeout_s):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
 import click
@@ -11,7 +10,7 @@ from consensus.model.older_messages import read_awaited_decision
 from hivemind.client import Client
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.waits.diagnosis import suggest_correction
-from hivemind.deploying.waits.polling import look_on_events
+from hivemind.deploying.waits.polling import Undecided, look_on_events
 from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt
 
@@ -39,7 +38,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
             click.echo(f"Full logs: hivemind container logs {replica['container_id']}", err=True)
         if last["status"] == "rolled_back" and last.get("failed_replicas"):
             click.echo(f"Next: {suggest_correction(last['failed_replicas'][0]['message'])}", err=True)
-        sys.exit(Exit.GENERAL)
+        raise (SystemExit if last["status"] in ("failed", "rolled_back") else Undecided)(Exit.GENERAL)
     return str(last["message"])
 
 

@@ -39,10 +39,12 @@ def embed_local_files(
     *,
     copies: bool = True,
     get_access: Callable[[Path], FileAccess] = read_access,
+    open_secret: Callable[[Path, bytes], bytes] = lambda file, data: data,
 ) -> Project:
     """Return `project` without references to files below `folder`, or to those that it names relative to it.
 
-    `volumes` and `copies` are as for MountLayout.
+    `volumes` and `copies` are as for MountLayout. `open_secret` gets the file of a secret with its contents, and
+    returns the value.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -51,7 +53,7 @@ def embed_local_files(
         project = _inherit_volumes(project)
         allowance = Allowance(GROWTH)
         layout = MountLayout(project, folder, volumes, allowance, copies=copies)
-        embedded = _Embedding(project, folder, layout, allowance, get_access).project()
+        embedded = _Embedding(project, folder, layout, allowance, get_access, open_secret).project()
         Allowance(GROWTH).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
@@ -75,12 +77,14 @@ class _Embedding:
         layout: MountLayout,
         allowance: Allowance,
         get_access: Callable[[Path], FileAccess],
+        open_secret: Callable[[Path, bytes], bytes],
     ) -> None:
         self._project = project
         self._folder = folder
         self._layout = layout
         self._allowance = allowance
         self._get_access = get_access
+        self._open_secret = open_secret
         self._configs: dict[str, Any] = {}
         self._paths: dict[str, Path] = {}
         self._folders: dict[str, Folder] = {}
@@ -215,6 +219,8 @@ class _Embedding:
 
     def _embed(self, place: str, file: Path) -> dict[str, str]:
         data = _read(place, file)
+        if place.startswith("secrets."):
+            data = self._open_secret(file, data)
         self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
         return _encode_text(data)
 

@@ -18,14 +18,16 @@ from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import list_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
+from hivemind.deploying.changes import show_changes, wait_for
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_remark, warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _SHORT_HASH = 10
+_ROLLBACK_S = 300.0
 _HISTORY_COLUMNS = {
     "COMMIT": "commit_hash",
     "STATUS": "status",
@@ -317,7 +319,18 @@ def history(session: Session, name: str) -> list[dict[str, Any]]:
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 @pass_session
 def rollback(session: Session, name: str, commit: str | None, detach: bool) -> None:
-    """Deploy an earlier commit of a stack again, by default the one before. It stays until the next push."""
+    """Take back the last deploy of a stack. A second rollback undoes the first, and the data in volumes stays.
+
+    A stack from a repository deploys an earlier COMMIT again, by default the one before. It stays until the next push.
+    """
+    if commit is None and session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")).get("source") is None:
+        answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/revert"))
+        for text in answer["warnings"]:
+            warn(text)
+        for change in () if detach else answer["objects"]:
+            wait_for(replace(session, namespace=name), change, _ROLLBACK_S)
+        show_changes(session, answer)
+        return
     body = {"commit": commit} if commit else {}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
     _report(replace(session, namespace=name), answer, detach=detach)

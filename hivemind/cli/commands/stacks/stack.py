@@ -23,6 +23,7 @@ from hivemind.deploying.changes import show_changes, wait_for
 from hivemind.deploying.compose_files import resolve_stack
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.orders import Orders, make_deploy_command
+from hivemind.deploying.outcome import Watch, conclude_or_exit
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import read_project
 from hivemind.terminal.printing import show
@@ -143,7 +144,7 @@ def deploy(
     project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
-    answer = deploy_project(
+    begun = deploy_project(
         session,
         project,
         source,
@@ -153,12 +154,10 @@ def deploy(
         pull=pull == "always",
         build=build,
         force_recreate=force_recreate,
+        in_stages=not detach,
     )
-    own = replace(session, namespace=project.name)
-    if not detach:
-        for change in answer["objects"]:
-            wait_for(own, change, timeout)
-    show_changes(session, answer)
+    watch = Watch(replace(session, namespace=project.name), project.name, timeout, is_attended=True)
+    show_changes(session, begun.answer if detach else conclude_or_exit(watch, begun))
 
 
 for command in (run, previews, git.history, git.rollback, git.detach):

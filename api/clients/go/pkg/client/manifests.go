@@ -11,7 +11,8 @@ import (
 // ApplyManifests creates or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests
 // describe.
 func (c *Client) ApplyManifests(ctx context.Context, manifest *types.Manifests) (*types.Manifests, error) {
-	return one[types.Manifests](ctx, c, post, "/manifests", without(manifest, "message", "warnings"))
+	body := without(manifest, "checkpoint", "deferred", "message", "warnings")
+	return one[types.Manifests](ctx, c, post, "/manifests", body)
 }
 
 // DeleteManifests deletes the apps, jobs, secrets and config files that Kubernetes manifests describe.

@@ -20,13 +20,23 @@ func (c *Client) Stack(ctx context.Context, name string) (*types.StackDetail, er
 
 // DeployStack deploys a compose project: create what is missing, update what differs, delete what is gone.
 func (c *Client) DeployStack(ctx context.Context, name string, stack *types.Stack) (*types.Stack, error) {
-	body := without(stack, "apps", "failed_updates", "message", "name", "objects", "running_apps", "status", "updated_at", "warnings")
+	body := without(stack, "apps", "checkpoint", "deferred", "failed_updates", "message", "name", "objects", "running_apps", "status", "updated_at", "warnings")
 	return one[types.Stack](ctx, c, put, "/stacks/"+part(name), body)
 }
 
 // ReadComposeFile reads a compose file, without deploying it.
 func (c *Client) ReadComposeFile(ctx context.Context, name string, stack *types.ComposeFiles) (*types.Compose, error) {
 	return one[types.Compose](ctx, c, post, "/stacks/"+part(name)+"/compose", stack)
+}
+
+// RevertStack returns all apps, jobs and network policies that the last deploy has changed to what they were before, as
+// one change. The data in volumes stays as it is. Without failed, a second request undoes the first.
+func (c *Client) RevertStack(ctx context.Context, name, checkpoint string, failed []string) (*types.Stack, error) {
+	body := struct {
+		Checkpoint string   `json:"checkpoint,omitempty"`
+		Failed     []string `json:"failed"`
+	}{checkpoint, failed}
+	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/revert", body)
 }
 
 // StopStack stops all apps of a stack. They keep their settings, and their numbers of replicas for the next start.

@@ -9,9 +9,16 @@ type Manifests struct {
 	// Namespace: the namespace of all objects; by default the one that they name.
 	Namespace string `json:"namespace,omitempty"`
 	// DryRun: whether to return the changes without making them.
-	DryRun   bool     `json:"dry_run,omitempty"`
-	Message  string   `json:"message,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"`
+	// Stage: as for the deploy of a stack. Only the runs of a stack from git have stages.
+	Stage   string `json:"stage,omitempty"`
+	Message string `json:"message,omitempty"`
+	// Warnings: what the objects do otherwise than on Kubernetes.
 	Warnings []string `json:"warnings,omitempty"`
+	// Deferred: as in the answer to the deploy of a stack.
+	Deferred []DeployedObject `json:"deferred,omitempty"`
+	// Checkpoint: as in the answer to the deploy of a stack.
+	Checkpoint string `json:"checkpoint,omitempty"`
 
 	rest string // of a newer server
 }

@@ -27,11 +27,18 @@ type Stack struct {
 	// Pull: whether to look up all tags again, so that services with a new image are updated.
 	Pull bool `json:"pull,omitempty"`
 	// DryRun: whether to return the changes without making them.
-	DryRun  bool             `json:"dry_run,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"`
+	// Stage: with first, the deletions, and the moves of domains and ports between apps, are left for the same request
+	// with last, which you send when the apps are healthy. By default, all changes are made at once.
+	Stage   string           `json:"stage,omitempty"`
 	Message string           `json:"message,omitempty"`
 	Objects []DeployedObject `json:"objects,omitempty"`
 	// Warnings: what the stack does otherwise than its author may expect.
 	Warnings []string `json:"warnings,omitempty"`
+	// Deferred: the changes that the first stage has left for the last.
+	Deferred []DeployedObject `json:"deferred,omitempty"`
+	// Checkpoint: names this deploy for POST /stacks/NAME/revert; null if there is nothing to take back.
+	Checkpoint string `json:"checkpoint,omitempty"`
 
 	rest string // of a newer server
 }

@@ -1,0 +1,84 @@
+"""What a deploy leaves for its last stage, so that the old services serve until the new ones are healthy. Pure.
+
+The first stage creates and updates. The client waits, and asks for the last stage, which deletes what is no longer
+wanted, and moves domains and ports between apps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.apply.changes import Planned, is_present
+from api.formats.apply.moves import Entrances, list_moving
+from api.formats.apply.wanted import Wanted
+from consensus.apply.naming import as_written
+from consensus.model.app_spec import AppSpec
+from consensus.model.stack_checkpoint import ComingPorts
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+Stage = Literal["first", "last"]
+
+
+class FirstStage(Struct, frozen=True):
+    """`deferred`: the changes of the whole plan that `wanted` leaves out, wholly or in part."""
+
+    wanted: Wanted
+    deferred: list[Planned]
+    coming_ports: dict[str, ComingPorts]
+
+
+def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]) -> FirstStage | None:
+    """Return the first stage of the plan for `wanted`; None if nothing can wait."""
+    home = map_namespaces(state, "apps")
+    keys = {
+        each.name: find_key(home, namespace, each.name) for each in planned if each.kind == "app" and each.operation
+    }
+    stored = {name: state.apps[key].spec for name, key in keys.items() if key is not None}
+    if not stored and all(each.verb != "delete" for each in planned):
+        return None
+    present = {name: as_written(state, spec) for name, spec in stored.items()}
+    changing = {name: spec for name, spec in wanted.apps.items() if name in keys}
+    leaving = {name for name, old in present.items() if name not in changing and _may_stay(old, changing, present)}
+    apps, held = dict(wanted.apps), Entrances.of(*(present[name] for name in leaving))
+    for name, moving in list_moving(present, changing).items():
+        if name not in changing:
+            continue
+        # A new version may not listen at the old port any more, so only an app that is otherwise unchanged keeps it.
+        same = replace(changing[name], routes=present[name].routes, ports=present[name].ports)
+        if is_present(state, stored[name], same, is_unsized=name in wanted.unsized):
+            apps[name], held = same, held | moving
+    coming = {}
+    for name, spec in changing.items():
+        taken = (held & Entrances.of(spec)) - Entrances.of(present.get(name))
+        if taken and apps[name] is spec:
+            apps[name] = taken.remove_from(spec)
+            published = spec.published_container_ports.get("tcp", ())
+            coming[name] = ComingPorts(routed=sorted(spec.routed_ports), published=sorted(published))
+    spared = {
+        (each.kind, each.name)
+        for each in planned
+        if each.verb == "delete" and (each.name in leaving if each.kind == "app" else each.name not in wanted.jobs)
+    }
+    changed = {("app", name) for name in changing if apps[name] is not changing[name]}
+    if not (deferred := [each for each in planned if (each.kind, each.name) in spared | changed]):
+        return None
+    return FirstStage(replace(wanted, apps=apps, spared=wanted.spared | spared), deferred, coming)
+
+
+def _may_stay(old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:
+    """Return whether an app can run beside its successors. Two databases on one volume would destroy it."""
+    for name, new in changing.items():
+        had = present.get(name)
+        if old.bound_ports & new.bound_ports or (old.devices and new.devices and not (had and had.devices)):
+            return False
+        for volume in (old.written_volumes.keys() & new.written_volumes) - set(had.written_volumes if had else ()):
+            shared = old.written_volumes[volume], new.written_volumes[volume]
+            if shared != (True, True) and (False in shared or old.most_replicas < 2 or old.is_global):
+                return False
+    return True

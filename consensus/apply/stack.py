@@ -1,0 +1,28 @@
+"""The checkpoints of stacks."""
+
+from __future__ import annotations
+
+from consensus.apply.draft import Draft
+from consensus.commands import SetStackCheckpoint
+from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.outcomes import AnyOutcome, Done
+from consensus.queries.stack_drift import list_members
+
+
+def set_checkpoint(draft: Draft, command: SetStackCheckpoint) -> AnyOutcome:
+    if command.checkpoint is None:
+        forget_checkpoint(draft, command.stack)
+    else:
+        draft.put(command.checkpoint)
+    return Done()
+
+
+def forget_checkpoint(draft: Draft, stack: str) -> None:
+    if stack in draft.state.last_deploys:
+        draft.delete(StackCheckpoint, stack)
+
+
+def forget_with_last_app(draft: Draft, stack: str) -> None:
+    """Keep a later stack of this name from returning to the services of the one that is gone."""
+    if stack in draft.state.last_deploys and all(kind != "app" for kind, _ in list_members(draft.state, stack)):
+        forget_checkpoint(draft, stack)

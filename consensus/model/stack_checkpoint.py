@@ -1,0 +1,55 @@
+"""What the last deploy of a stack has replaced, so that the whole stack can return to it."""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import JobSpec
+from consensus.model.network_policy import NetworkPolicy
+
+
+class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The objects that a deploy has changed, by their bare names, as they were before; None for those that it created.
+
+    Specs have names for keys, as users write them, and keep their digests of images and versions of secrets.
+
+    Attributes:
+        down: the apps among them that had no serving replica.
+        files_version: the version of the secret with the stack's compose files; 0 if there was none.
+    """
+
+    apps: dict[str, AppSpec | None] = field(default_factory=dict)
+    jobs: dict[str, JobSpec | None] = field(default_factory=dict)
+    policies: dict[str, NetworkPolicy | None] = field(default_factory=dict)
+    down: list[str] = field(default_factory=list)
+    files_version: int = 0
+
+
+class ComingPorts(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The TCP ports of an app's containers to which routes, and ports of the nodes, will lead after the deploy."""
+
+    routed: list[int] = field(default_factory=list)
+    published: list[int] = field(default_factory=list)
+
+
+class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The way back from the last deploy of a stack. It ends with the stack's last app.
+
+    Attributes:
+        id: names the deploy, so that its failure does not take back a later one.
+        is_of_run: whether runs of the stack's pipeline made it. They add to it until one succeeds, which deletes it, so
+            that it leads to the last good commit.
+        is_open: whether the deploy has left changes for its last stage.
+        earlier: `before` of the deploy before, which counts again when this deploy has failed and was taken back.
+        coming_ports: by bare name, for the apps that take over a domain or a port once they are healthy. Their replicas
+            must listen there before.
+    """
+
+    stack: str
+    id: str
+    is_of_run: bool = False
+    is_open: bool = False
+    before: ReplacedObjects
+    earlier: ReplacedObjects | None = None
+    coming_ports: dict[str, ComingPorts] = field(default_factory=dict)

@@ -1,0 +1,127 @@
+"""A deploy of a stack is all or nothing, and `stack rollback` takes it back, by the command line."""
+
+from __future__ import annotations
+
+import json
+import random
+
+import pytest
+
+from tests.sim.cluster.test_repeated_deploys import PROGRAMS, STORY, Stack, service
+from tests.support.simulated.cluster import SimulatedCluster
+
+SERVING: list[str] = []
+"""The versions whose containers run now."""
+TOGETHER: list[set[str]] = []
+"""`SERVING` after each start and each end."""
+HEALTHY = {"test": ["CMD", "true"], "interval": "1s", "retries": 1}
+
+
+async def serve(process):
+    SERVING.append(process.argv[1])
+    TOGETHER.append(set(SERVING))
+    try:
+        return await process.serve(lambda path: (200, process.argv[1]))
+    finally:
+        SERVING.remove(process.argv[1])
+        TOGETHER.append(set(SERVING))
+
+
+def server(version, *, is_broken=False, port=None, domain=None, **keys):
+    keys |= {"ports": [f"{port}:80"]} if port else {}
+    keys |= {"x-hivemind": {"routes": [f"{domain}=80"]}} if domain else {}
+    check = {**HEALTHY, "test": ["CMD", "false"]} if is_broken else HEALTHY
+    return service("echo a typo; exit 3" if is_broken else f"serve {version}", healthcheck=check, **keys)
+
+
+@pytest.fixture(scope="module")
+def one(tmp_path_factory):
+    programs = {**PROGRAMS, "serve": serve}
+    with SimulatedCluster(nodes=1, programs=programs, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def stack(one, tmp_path):
+    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+    TOGETHER.clear()
+    yield made
+    one.cli(1, "stack", "rm", made.name)
+
+
+def deploy(stack, services, code=0, **more):
+    stack.write(services, **more)
+    return stack.run("stack", "deploy", "-f", stack.file, "--prune", code=code)
+
+
+def list_changes(stack, services, **more):
+    """Return what a deploy of `services` would change."""
+    stack.write(services, **more)
+    answer = json.loads(stack.cluster.cli(1, "stack", "diff", "-f", stack.file, "--prune", "-o", "json").stdout)
+    return [(each["change"], each["name"]) for each in answer["objects"] if each["change"] != "none"]
+
+
+def test_a_renamed_service_goes_only_when_its_successor_serves(stack):
+    old = {"web": server("web", port=28101, domain="a.test")}
+    deploy(stack, old)
+    text = deploy(stack, {"front": server("front", is_broken=True, port=28101, domain="a.test")}, code=1)
+    assert ("a typo" in text, "has returned to what it was" in text) == (True, True), text
+    assert list_changes(stack, old) == []
+    deploy(stack, {"front": server("front", port=28101, domain="a.test")})
+    assert all(each & {"web", "front"} for each in TOGETHER[TOGETHER.index({"web"}) :])
+    assert stack.count_running() == {"front": 1}
+
+
+def test_a_renamed_database_never_runs_beside_the_old_one(stack):
+    for name in ("db", "postgres"):
+        deploy(stack, {name: server(name, volumes=["data:/data"])}, volumes={"data": None})
+    assert stack.count_running() == {"postgres": 1}
+    assert not any({"db", "postgres"} <= each for each in TOGETHER)
+
+
+def test_a_return_says_that_a_migration_stays(stack):
+    def make_services(version, is_broken):
+        after = {"migrate": {"condition": "service_completed_successfully"}}
+        app = server(f"app{version}", is_broken=is_broken, depends_on=after)
+        return {"migrate": service(f"tell migration {version}"), "app": app, "worker": server(f"worker{version}")}
+
+    deploy(stack, make_services(1, False))
+    text = deploy(stack, make_services(2, True), code=1)
+    assert "migrate has run to its end: what it has done, such as a migration, is not taken back" in text
+    assert STORY == ["migration 1", "migration 2"]
+    assert list_changes(stack, make_services(1, False)) == [("update", "migrate")]
+
+
+def test_a_rollback_takes_back_the_last_deploy_and_a_second_one_the_rollback(stack):
+    old, new = {"web": server("web1"), "old": server("old")}, {"web": server("web2"), "new": server("new")}
+    deploy(stack, old)
+    assert "has no deploy to take back" in stack.run("stack", "rollback", stack.name, code=7)
+    deploy(stack, new)
+    for services in (old, new):
+        stack.run("stack", "rollback", stack.name)
+        assert list_changes(stack, services) == []
+        assert stack.count_running() == dict.fromkeys(services, 1)
+
+
+def make_project(rng, seed, *, is_broken):
+    """Some services, among which two ports and two domains are dealt out. A broken one is always new or changed."""
+    names = rng.sample(["a", "b", "c", "d"], rng.randint(1, 3))
+    ports = rng.sample([28200 + 2 * seed, 28201 + 2 * seed, None], 3)
+    domains = rng.sample([f"x{seed}.test", f"y{seed}.test", None], 3)
+    return {
+        name: server(f"{name}{rng.randint(1, 2)}", is_broken=is_broken and name == names[0], port=port, domain=domain)
+        for name, port, domain in zip(names, ports, domains, strict=False)
+    }
+
+
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 60))])
+def test_after_each_deploy_the_stack_is_wholly_the_last_good_project(stack, seed):
+    rng = random.Random(seed)
+    deploy(stack, good := make_project(rng, seed, is_broken=False))
+    for _ in range(5):
+        is_broken = rng.random() < 0.4
+        services = make_project(rng, seed, is_broken=is_broken)
+        text = deploy(stack, services, code=int(is_broken))
+        good = good if is_broken else services
+        assert list_changes(stack, good) == [], text
+        assert stack.count_running().keys() == good.keys(), text
