@@ -75,6 +75,14 @@ def pinned(image: str, digest: str) -> str:
     return f"{image}@{digest}" if digest else image
 
 
+def tag_for_digest(image: str) -> str:
+    """Return the name of an image with a digest on an engine that got it from another node.
+
+    An engine knows the digest of an image only if it has pulled that from a registry.
+    """
+    return f"{repository(image)}:digest-{digest_in(image).partition(':')[2]}"
+
+
 def repository(image: str) -> str:
     """The full name of the repository, without tag and digest: ``docker.io/library/nginx`` for ``nginx:1.27``."""
     folder, slash, last = image.partition("@")[0].rpartition("/")

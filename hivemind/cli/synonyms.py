@@ -14,7 +14,7 @@ from hivemind.cli.compat.commands import Meaning, translate_habit
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.connection.session import TYPED
 from hivemind.cli.exits import ExitCodes, report
-from hivemind.terminal.remarks import Exit
+from hivemind.terminal.remarks import Exit, warn
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
 """Verbs of one meaning. A group has at most one of a line, and the others mean it."""
@@ -106,6 +106,8 @@ class Words(ExitCodes):
             args = list(known.words)
             if known.may_lack:
                 ctx.meta[_MAY_LACK] = True
+            for text in () if ctx.resilient_parsing else known.warnings:
+                warn(text)
         if ctx.resilient_parsing and args[0] == "get" and len(args) > 1:
             args = ["describe", *args[1:]]  # whose names can be completed
         return canonicalise(self, args)

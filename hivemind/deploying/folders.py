@@ -217,7 +217,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
     homes, filled = dict(present), set()
     mounted = {mount["source"] for _, mount in _list_mounts(project)}
     for name, folder in project.folders.items():
-        if name not in mounted or homes.get(name) or not _has_files(folder):
+        if name not in mounted or homes.get(name) or not (_has_files(folder) or _is_for_user(project, name)):
             continue
         if name not in present and await _create_volume(client, project, name, folder):
             homes[name] = ALL_NODES
@@ -296,6 +296,21 @@ def _has_files(folder: Folder) -> bool:
         path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
         for path in _list_tops(folder)
     )
+
+
+def _is_for_user(project: Project, name: str) -> bool:
+    """Return whether the folder of a volume belongs to the `user` of a service that mounts it, other than root.
+
+    The service could not write to a new volume. Other empty folders are not copied, so the image decides the owner.
+    """
+    services = project.document["services"]
+    users = {
+        str(services[each].get("user")).partition(":")[0]
+        for each, mount in _list_mounts(project)
+        if mount["source"] == name
+    }
+    owners = {str(path.stat().st_uid) for path in _list_tops(project.folders[name]) if path.is_dir()}
+    return bool(users & owners - {"0"})
 
 
 def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:

@@ -151,6 +151,7 @@ def _note_differences(answer: dict[str, Any]) -> None:
     """Print, for a new stack, the differences from docker compose that hold for every file."""
     if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
         print_remark(
-            "note: unlike under docker compose, services return after a power cut even without `restart`, and a"
-            " restart makes new containers, so only files in volumes outlive it"
+            "note: unlike under docker compose, services return after a power cut even without `restart`, a"
+            " restart makes new containers, so only files in volumes outlive it, and a new or changed service gets"
+            " the newest image of its tag"
         )

@@ -16,6 +16,7 @@ from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.registry_login import RegistryLogins
 from runtime.images.cleaner import ImageCleaner
 from runtime.images.node import NodeImages
+from runtime.images.peer_images import PeerImages
 from runtime.node.conditions import NodeConditions
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
@@ -82,6 +83,14 @@ class ImageParts:
         self.pulls = ImagePulls(
             engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
         )
+        self.pulls.fetch = PeerImages(
+            core.nodes,
+            lambda: fsm.state,
+            core.facts,
+            engine,
+            load=None if docker is None else docker.load_image,
+            find=lambda request: self.pulls.ensure(request, lambda _: None),
+        ).fetch
         most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
         self.step_limits = lambda namespace: share(fsm.state, namespace, most)
         self.builder = NodeBuilder(

@@ -5,5 +5,6 @@ needs     pure: the images that containers, jobs and kept revisions of apps need
 layers    pure: the space that the removal of images frees
 cleaner   removes images that nothing uses, by age and by free disk
 node      `NodeImages`: lists, pulls and removes the images of this node for users
+peer_images  fetches an image from another node when its registry has dropped it
 results   the values and errors that it returns
 """

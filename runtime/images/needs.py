@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.image import digest_in, pinned, repository
+from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from consensus.model.image_pin import images_of
 from consensus.model.job import JobSpec
 from consensus.queries.volume_groups import list_group_tasks
@@ -41,6 +41,7 @@ def needs_of(state: State, node_id: str) -> Needs:
     held = (state.find_held_image(image, namespace) for image, namespace in now)
     again = {reference(image): (image, spec.namespace) for spec in state.specs.values() for image in images_of(spec)}
     names = {reference(image) for image, _ in now}
+    names |= {tag_for_digest(image) for image, _ in now if digest_in(image)}
     return Needs(frozenset(names | {version.digest for version in held if version is not None}), again)
 
 

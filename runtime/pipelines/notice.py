@@ -89,7 +89,9 @@ def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: Com
     if target.type == "gitlab":
         # Without `ref`, GitLab takes any branch that has the commit, and refuses a tag that is on none.
         ref = (run.commit or Commit()).tag or pipeline.spec.branch
-        body = {"state": _GITLAB_STATES[run.status], "name": name, "description": description, "ref": ref}
+        body = {"state": _GITLAB_STATES[run.status], "name": name, "description": description}
+        # It then also takes the commit's newest pipeline, which is that of a merge request, and makes no second one.
+        body |= {"ref": ref} if preview is None else {}
     elif target.type == "github":
         headers |= {"Accept": "application/vnd.github+json", "X-GitHub-Api-Version": "2022-11-28"}
     else:

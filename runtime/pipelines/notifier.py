@@ -141,6 +141,9 @@ class Notifier:
             return notices.webhook(pipeline, run, secret(spec.webhook_secret)) if spec.webhook_url else None
         if (target := spec.status_config) is None or run.commit is None:
             return None
+        if target.type == "gitlab" and pipeline.preview_of is not None and not run.status.ended:
+            # GitLab may not have made the request's pipeline yet, and would make another one for this status.
+            return None
         # The login for the repository may have a user before the token.
         token = secret(target.secret) if target.secret else secret(spec.repository_secret).rpartition(":")[2]
         if is_private_key(token):

@@ -29,8 +29,14 @@ _POLL_S = 0.25
 def choose_bound_s(state: State, task_id: str) -> float:
     """Return how long the requests of a task that leaves are awaited; 0 if they are not."""
     task = state.tasks.get(task_id)
-    app = None if task is None else state.apps.get(task.app)
-    if task is None or app is None or task.run or not app.spec.routes or not app.spec.drain_timeout_s:
+    if task is None or task.run:
+        return 0.0
+    app = state.apps.get(task.app)
+    if app is None:
+        # A deleted app whose domain another one has taken over, as after a rename, finishes its requests.
+        routes = state.resolve_spec(task).routes
+        return LONGEST_WAIT_S if any(route.domain in state.apps_by_domain for route in routes) else 0.0
+    if not app.spec.routes or not app.spec.drain_timeout_s:
         return 0.0
     grace_s = app.spec.stop_grace_period_s
     # Without another replica, the app may be down until this one has ended, and one event stream uses up any bound.

@@ -42,7 +42,7 @@ from runtime.proxy.live import LiveServers, has_relays
 from runtime.proxy.login import NO_LOGINS
 from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.old_workers import OldWorkers
-from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetChanges, TargetTable, api_target
+from runtime.proxy.plan import UNEXPECTED, RouteTarget, TargetChanges, TargetTable, api_target, list_handed_over
 from runtime.proxy.ports import addresses_of, check_free, check_shareable
 from runtime.proxy.refusals import choose_reasons, describe_reasons, find_refused
 from runtime.proxy.relays import Handler, Relays
@@ -336,9 +336,12 @@ class ProxyDriver:
         self._waiting.cancel()
 
     async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
-        """Return those of the replicas that are answering a request of this proxy. Raises ProxyError."""
+        """Return those of the replicas that are answering a request of this proxy. Raises ProxyError.
+
+        Replicas whose route has gone to another app count until the reload, since they get its requests until then.
+        """
         processes = await self._haproxy.processes() if self._held else None
-        busy = set[str]()
+        busy = {replica for name in self._live.handed_over for replica in self._live.present[name]}
         for worker in () if processes is None else processes.workers:
             busy.update(await count_requests(self._haproxy, worker))
         return sorted(busy.intersection(task_ids))
@@ -467,7 +470,10 @@ class ProxyDriver:
         serving = self._serving
         if serving is not None:
             needs_reload = self._live.needs_reload(config.servers)
-            await self._command_all([*self._live.changes(config.servers), *self._address_changes(config)])
+            # A route leads to its new app only after the reload. Until then, the old one answers while it drains.
+            self._live.handed_over = list_handed_over(self._live.present, config.servers)
+            targets = [name for name in self._live.present if name not in self._live.handed_over]
+            await self._command_all([*self._live.changes(config.servers, targets), *self._address_changes(config)])
             await self._delete_unused()
             same = (serving.config.sections, serving.config.files) == (config.sections, config.files)
             if same and not needs_reload:

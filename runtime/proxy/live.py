@@ -30,11 +30,13 @@ class LiveServers:
     Attributes:
         present: the servers that take requests.
         left: those that take no more and still exist.
+        handed_over: the targets whose routes go to other apps with the next reload. The driver sets it.
     """
 
     def __init__(self, present: Servers) -> None:
         self.present: dict[str, dict[str, Server]] = {target: dict(servers) for target, servers in present.items()}
         self.left: dict[str, dict[str, Server]] = {target: {} for target in present}
+        self.handed_over: set[str] = set()
 
     def needs_reload(self, wanted: Servers) -> bool:
         """Whether a server must change in a way that no command makes. Ask before `changes`."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Collection, Iterable, Sequence, Set
 from functools import cached_property
 
 from msgspec import Struct
@@ -63,6 +63,17 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
         key = hashlib.blake2s(repr(self.route.key).encode(), digest_size=4).hexdigest()
         name = f"{self.namespace}:{short(self.app)}:{key}"
         return f"{name}:{PLAIN}" if self.route.tls == OFF else name
+
+
+def list_handed_over(before: Collection[str], after: Collection[str]) -> set[str]:
+    """Return those of the targets `before` whose route another app of their namespace has in `after`. All are names."""
+
+    def drop_app(name: str) -> tuple[str, ...]:
+        namespace, *rest = name.split(":")
+        return namespace, *rest[1:2]
+
+    routes = {drop_app(name) for name in after if name not in before}
+    return {name for name in before if name not in after and drop_app(name) in routes}
 
 
 def app_of(target: str) -> tuple[str, str] | None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
@@ -11,7 +12,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.image import digest_in, pinned, repository
+from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
 from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed, RegistryRefused
 from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, refusal
@@ -22,6 +23,7 @@ REFUSAL_S = 60.0
 """How long a registry is not asked again with a login that it refused. Tasks try again after fractions of a second at
 first, and registries lock out users after a few wrong passwords."""
 _DISK_FULL = "no space left on device"
+_DROPPED = "no other node has it either; `stack deploy --pull always` or `app update --image` looks its tag up again"
 _HINTS = {
     "connection refused": "this node's engine does not reach {place}: it is rootless, or on another machine",
     "HTTP response to HTTPS": "Podman needs `insecure = true` for {place} in /etc/containers/registries.conf",
@@ -98,6 +100,7 @@ class ImagePulls:
     """Pulls at most `parallel_pulls` images at once. If the caller that pulls is cancelled, the next caller pulls.
 
     Attributes:
+        fetch: gets an image from another node, as `PeerImages.fetch`; None if there is no way.
         lent_names: whoever gives the engine the name of an image does so within `lent_names.use`.
     """
 
@@ -118,6 +121,9 @@ class ImagePulls:
         self._pulls: dict[_Key, _Pull] = {}
         self._refusals: dict[_Key, _Refusal] = {}
         self._resolved: dict[str, ImageRef] = {}
+        self._fetched: set[str] = set()
+        """The names by `tag_for_digest` that stand for their images on this engine."""
+        self.fetch: Callable[[str, str, str], Awaitable[bool]] | None = None
         self.lent_names = lent_names or LentNames()
         self._limiter = trio.CapacityLimiter(parallel_pulls)
 
@@ -127,7 +133,9 @@ class ImagePulls:
 
     def name_on_engine(self, image: str, namespace: str) -> str:
         """The name with which this node's engine creates containers of `image` for `namespace`."""
-        return (None if self._source is None else self._source.name(image, namespace)) or image
+        if self._source is not None and (held := self._source.name(image, namespace)):
+            return held
+        return tag_for_digest(image) if self._fetched and tag_for_digest(image) in self._fetched else image
 
     @property
     def under_way(self) -> dict[str, PullProgress]:
@@ -151,7 +159,9 @@ class ImagePulls:
                 raise ImagePullFailed(f"cannot pull {request.image}, which the cluster holds: {reason}") from error
         wanted = request.policy != "never"
         login = await self._logins.login_for(request.image, request.namespace) if wanted else None
-        return await self._shared(request, login, on_progress)
+        found = await self._shared(request, login, on_progress)
+        self._resolved[self.name_on_engine(request.image, request.namespace)] = found
+        return found
 
     async def _shared(self, request: ImageRequest, login: RegistryLogin | None, on_progress: Listener) -> ImageRef:
         key = _Key(_same_image(request.image), request.policy, platform=request.platform)
@@ -187,7 +197,7 @@ class ImagePulls:
 
         try:
             async with self._limiter:
-                pull.result = await self._pull(request, login, notify)
+                pull.result = await self._pull_or_fetch(request, login, notify)
             self._refusals.pop(key, None)
             self._resolved[request.image] = pull.result
             return pull.result
@@ -204,6 +214,34 @@ class ImagePulls:
         now_s = trio.current_time()
         current = {key: known for key, known in self._refusals.items() if known.until_s > now_s}
         self._refusals = {**current, key: refusal}
+
+    async def _pull_or_fetch(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
+        """Pull. If the registry has dropped the image's digest, take the image from this node or another."""
+        name = tag_for_digest(request.image)
+        try:
+            image = await self._pull(request, login, notify)
+        except (ImageNotFound, ImagePullFailed) as error:
+            if self.fetch is None or not digest_in(request.image) or request.by_user or request.platform:
+                raise
+            failure = error
+        else:
+            self._fetched.discard(name)
+            return image
+        is_dropped = isinstance(failure, ImageNotFound) and request.policy != "never"
+        for own in (request.image, name) if is_dropped else (name,):
+            with suppress(ImageNotFound):
+                image = await self._pull(replace(request, image=own, policy="never"), None, notify)
+                self._fetched |= {own} & {name}
+                return image
+        if not is_dropped:
+            raise failure
+        if not await self.fetch(request.image, request.namespace, name):
+            raise ImageNotFound(f"{failure}; {_DROPPED}") from failure
+        image = replace(await self._engine.ensure_image(name, policy="never"), pulled=True)
+        if self._keeper is not None:
+            await self._keeper.note_pull(image, request.namespace, name, login=login is not None)
+        self._fetched.add(name)
+        return image
 
     async def _pull(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
         keeper = self._keeper

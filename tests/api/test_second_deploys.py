@@ -93,6 +93,10 @@ def with_volume(key: str, name: str | None) -> str:
 async def test_a_name_says_which_volume_it_is(admin: Any, world: Any, history: Any) -> None:
     """Each step has the key, the name, and the number of the volume that the service must get."""
     seen: list[str] = []
+    if history[0] == ("old", None, 0):
+        await admin.send(
+            "POST", "/volumes/create", {"name": "old", "namespace": "shop", "labels": {"hivemind.stack": "shop"}}
+        )
     for key, name, number in history:
         if name in ("blue", "green"):
             # Nothing ends rollouts here. This also shows that the label suffices.
@@ -130,3 +134,23 @@ async def test_two_keys_with_one_name_are_one_volume(admin: Any, world: Any) -> 
 async def test_a_refusal_names_the_way_out(admin: Any, project: Any, words: str) -> None:
     status, error = await put(admin, project)
     assert (status, words in error["message"]) == (400, True), error
+
+
+async def test_services_that_share_a_tag_get_its_new_image_together(admin: Any, world: Any) -> None:
+    world.registry.images["shop"] = OLD
+    await deploy_text(admin, "services: {web: {image: shop}, worker: {image: shop}}")
+    world.registry.images["shop"] = NEW
+    answer = await deploy_text(admin, "services: {web: {image: shop, user: ann}, worker: {image: shop}}")
+    assert of(answer) == {"app web": "update", "app worker": "update"}
+    assert "shop: is a new image" in str(answer["warnings"])
+    assert {find_coming_spec(world.fsm.state, app).image_digest for app in world.fsm.state.apps.values()} == {NEW}
+
+
+async def test_a_volume_that_gets_a_name_is_another_one_and_the_deploy_says_so(admin: Any) -> None:
+    text = "{services: {db: {image: a, volumes: ['data:/data']}}, volumes: {data: {%s}}}"
+    await deploy_text(admin, text % "")
+    assert of(await deploy_text(admin, text % "name: shop_data")) == {"volume data": "none", "app db": "none"}
+    assert "volume data, which db has there now, stays" in str(
+        (await deploy_text(admin, text % "name: other"))["warnings"]
+    )
+    assert of(await deploy_text(admin, text % ""))["volume data"] == "none"

@@ -25,7 +25,7 @@ _OCI = "application/vnd.oci.image"
 
 
 @contextmanager
-def _enter_network(host):
+def enter_network(host):
     """Give this thread, and the threads and processes that it starts, the loopback of `host`."""
     libc = ctypes.CDLL(None, use_errno=True)
     with open("/proc/thread-self/ns/net") as own, open(f"/proc/{host.init_pid()}/ns/net") as other:
@@ -46,7 +46,7 @@ def site(request, tmp_path_factory):
     packed = gzip.compress(layer, 1)
     with ExitStack() as stack:
         lab = stack.enter_context(Lab(1, release=RELEASES[request.param]))
-        with _enter_network(lab.host(1)):
+        with enter_network(lab.host(1)):
             registry = stack.enter_context(DockerRegistry(folder, tokens=True))
         cluster = stack.enter_context(LabCluster(lab, data_dir=folder / "cluster"))
         run = command_line(cluster, 1)
@@ -58,7 +58,7 @@ def site(request, tmp_path_factory):
 
         def publish(name, word, architectures=(), **process):
             """All architectures get this machine's busybox, so they run without an emulator."""
-            with _enter_network(lab.host(1)):
+            with enter_network(lab.host(1)):
                 if architectures:
                     registry.put_index(name, {each: put(name, f"{word}-{each}", each) for each in architectures})
                 else:

@@ -40,7 +40,8 @@ class Registry:
     `asked` records the requests for manifests, such as ``HEAD web:1``. While `silent` is set, they get no response.
     """
 
-    def __init__(self, *, credentials: tuple[str, str] | None = None) -> None:
+    def __init__(self, *, credentials: tuple[str, str] | None = None, port: int = 0) -> None:
+        self.port = port
         self.asked: list[str] = []
         self.silent = threading.Event()
         self._closing = threading.Event()
@@ -94,6 +95,10 @@ class Registry:
         self._tags[name] = self._put(_INDEX, json.dumps(index).encode())["digest"]
         return self._tags[name]
 
+    def drop(self, digest: str) -> None:
+        """Delete a manifest, as the cleanup of a registry does when no tag names it any more."""
+        del self._blobs[digest]
+
     def push_artifact(self, name: str, media_type: str, content: bytes, *, title: str) -> None:
         """Create an OCI artifact with the tag `name` and one file, which is called `title`."""
         config = self._put(f"{_OCI}.config.v1+json", b"{}")
@@ -144,7 +149,7 @@ class _Server(ThreadingHTTPServer):
     daemon_threads = True
 
     def __init__(self, registry: Registry) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+        super().__init__(("127.0.0.1", registry.port), _Handler)
         self.registry = registry
 
 

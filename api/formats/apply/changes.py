@@ -14,7 +14,6 @@ from api.formats.apply.moves import Entrances, list_moving
 from api.formats.apply.notes import Note
 from api.formats.apply.volume_policies import describe_policy, list_policy_changes
 from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
-from consensus.apply.data_pins import without_live_pins
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec
 from consensus.log.features import ENDING_APPS
@@ -143,10 +142,21 @@ def plan_changes(
 
 def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
     """Plan a change that needs no new replicas, and so frees `moving` within the same log entry."""
-    spec = moving.remove_from(as_written(state, app.spec, pins=True))
+    spec = moving.remove_from(name_old_versions(state, as_written(state, app.spec, pins=True)))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
         spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
     return _make_operation("PUT", f"/apps/{short(app.name)}", app.spec.namespace, _make_body(spec))
+
+
+def name_old_versions(state: State, spec: W) -> W:
+    """Return a spec with pins in the form of a request: it names the versions that exist, and are not the newest."""
+
+    def name(table: str, mount: DataMount) -> DataMount:
+        row = getattr(state, table).get(_find_key(state, table, spec.namespace, mount.name))
+        is_old = row is not None and mount.pinned in row.versions and mount.pinned != row.version
+        return replace(mount, pinned=0, version=mount.pinned if is_old else mount.version)
+
+    return data_uses.map_data_mounts(spec, name)
 
 
 def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
@@ -162,9 +172,8 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
 
     def is_wanted(present: AppSpec) -> bool:
         if wanted.pins:
-            pinned = without_live_pins(as_written(state, present, pins=True))
             sized = replace(spec, replicas=present.replicas) if is_unsized else spec
-            return _is_same(pinned, without_live_pins(sized))
+            return _is_same(name_old_versions(state, as_written(state, present, pins=True)), sized)
         has_contents = not (is_renewed or any(_list_outdated_mounts(state, present)))
         return has_contents and is_present(state, present, spec, is_unsized=is_unsized)
 

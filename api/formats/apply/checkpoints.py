@@ -4,28 +4,24 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.apply.changes import Planned, plan_changes, plan_deletions
+from api.formats.apply.changes import Planned, name_old_versions, plan_changes, plan_deletions
 from api.formats.apply.stages import FirstStage, Stage
 from api.formats.apply.wanted import HOOK, Wanted
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
 from consensus.model.app import App
-from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.task import Task
-from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_drift import list_members
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
-W = TypeVar("W", bound=WorkloadSpec)
 Names = Mapping[str, Sequence[str]]
 """Bare names by kind: app, job or network-policy."""
 _KINDS = ("app", "job", "network-policy")
@@ -144,7 +140,7 @@ def plan_return(
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not taken back")
             del jobs[name]
     wanted = _want(
-        {name: _drop_lost_pins(state, stack, spec) for name, spec in apps.items() if spec is not None},
+        {name: name_old_versions(state, spec) for name, spec in apps.items() if spec is not None},
         {name: spec for name, spec in jobs.items() if spec is not None},
         {name: row for name, row in replaced.policies.items() if row is not None},
     )
@@ -166,13 +162,3 @@ def _want(apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[st
         notes=(),
         pins=True,
     )
-
-
-def _drop_lost_pins(state: State, stack: str, spec: W) -> W:
-    """Return `spec` with the newest version of each secret and config whose earlier one is gone."""
-
-    def check(table: str, mount: DataMount) -> DataMount:
-        row = _find(state, table, stack, mount.name)
-        return mount if row is not None and mount.pinned in row.versions else replace(mount, pinned=0)
-
-    return data_uses.map_data_mounts(spec, check)

@@ -43,6 +43,7 @@ from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
+from consensus.store.tables import list_labelled
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
 """Network policies belong to no namespace, so a role for a namespace lacks it."""
@@ -153,6 +154,11 @@ async def deploy(
         image for each in planned if each.spec is not None for image in image_pins.list_unresolved_images(each.spec)
     ]
     pins = await image_pins.resolve(call, images, namespace)
+    if owner is not None and owner.label == STACK_LABEL and (moved := _list_moved_tags(state, namespace, pins)):
+        # Services that share a tag, as a server and its worker do, must not run different versions.
+        text = "is a new image, which all services with this tag get, since one of them is new or has changed"
+        wanted = replace(_pin_all(wanted, pins), notes=(*wanted.notes, *(Note(image, text) for image in moved)))
+        planned = await trio.to_thread.run_sync(plan, wanted)
 
     def complete(planned: Sequence[Planned]) -> list[Planned]:
         return [each.complete_body(pins.pin_spec) for each in planned]
@@ -199,6 +205,13 @@ async def deploy(
     ]
     of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
     return replace(done, warnings=[*map(str, wanted.notes), *done.warnings, *of_images, *ignored])
+
+
+def _list_moved_tags(state: State, stack: str, pins: image_pins.Pins) -> list[str]:
+    """Return the images for which `pins` have another digest than an app of the stack has."""
+    specs = (app.spec for app in list_labelled(state, "apps", stack, STACK_LABEL, stack)) if pins.resolved else ()
+    known = {(spec.image, spec.image_digest) for spec in specs if spec.image in pins.resolved and spec.image_digest}
+    return sorted({image for image, digest in known if digest != pins.resolved[image].digest})
 
 
 def _pin_all(wanted: Wanted, pins: image_pins.Pins) -> Wanted:

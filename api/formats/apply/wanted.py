@@ -73,7 +73,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
         pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
-        pins: whether the apps name the versions of their secrets and configs, as for a return to them.
+        pins: whether the apps name their older versions of secrets and configs, as for a return to them.
         unsized: the apps whose number of replicas the file leaves open.
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.

@@ -141,13 +141,17 @@ class ComposeDeploy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class ComposeServiceNetwork(Struct, frozen=True, kw_only=True):
-    """A network of a service, without the keys that Hivemind does not honour."""
+    """A network of a service. Hivemind honours only `aliases`."""
 
     aliases: list[str] = []
     ipv4_address: str | None = None
     ipv6_address: str | None = None
     link_local_ips: list[str] = []
     mac_address: str | None = None
+    interface_name: Any = None
+    driver_opts: Any = None
+    priority: Any = None
+    gw_priority: Any = None
 
 
 class ComposeService(Struct, frozen=True, kw_only=True):
@@ -213,12 +217,17 @@ class ComposeService(Struct, frozen=True, kw_only=True):
 
 
 class ComposeNetwork(Struct, frozen=True, kw_only=True):
-    """A network, without the keys that Hivemind does not honour."""
+    """A network. The keys from `driver` on only cause warnings."""
 
     name: str | None = None
     external: bool = False
     internal: bool = False
     driver: str | None = None
+    driver_opts: Any = None
+    ipam: Any = None
+    labels: Any = None
+    enable_ipv4: Any = None
+    enable_ipv6: Any = None
 
 
 class ComposeVolume(Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.store.state import State
 
 _DEFAULT = "default"
+_ONE_OVERLAY = "ignored: all networks share the addresses and settings of the cluster's overlay"
 _DRIVERS = (None, "", "default", "bridge", "overlay")
 """Those whose networks work as the cluster's do."""
 
@@ -56,9 +57,16 @@ def check_isolation(state: State, apps: Iterable[AppSpec]) -> Iterator[Note]:
 
 def check_drivers(project: ComposeProject) -> Iterator[Note]:
     for name, network in project.networks.items():
-        if network is not None and not network.external and network.driver not in _DRIVERS:
+        if network is None or network.external:
+            continue
+        if network.driver not in _DRIVERS:
             message = "ignored: containers have addresses of the cluster, not of the nodes' network"
             yield Note(f"networks.{name}.driver", message)
+        for key in ("driver_opts", "ipam", "labels", "enable_ipv6"):
+            if getattr(network, key):
+                yield Note(f"networks.{name}.{key}", _ONE_OVERLAY)
+        if network.enable_ipv4 is False:
+            yield Note(f"networks.{name}.enable_ipv4", _ONE_OVERLAY)
 
 
 def check_addresses(name: str, service: ComposeService) -> Iterator[Note]:
@@ -68,3 +76,6 @@ def check_addresses(name: str, service: ComposeService) -> Iterator[Note]:
         if options.ipv4_address or options.ipv6_address or options.link_local_ips or options.mac_address:
             message = "ignored: the cluster chooses the address: use the name of the service"
             yield Note(f"services.{name}.networks.{network}", message)
+        for key in ("interface_name", "driver_opts", "priority", "gw_priority"):
+            if getattr(options, key):
+                yield Note(f"services.{name}.networks.{network}.{key}", "ignored: a container has one interface")

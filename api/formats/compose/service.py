@@ -326,9 +326,11 @@ class ServiceMapping:
         logging = self._service.logging
         if logging is None:
             return LogRotation()
+        options = {name: value for name, value in logging.options.items() if value is not None}
         if logging.driver not in (None, "json-file", "local"):
             self._note("logging.driver", "ignored: logs stay on the node, where `stack logs` finds them")
-        options = {name: value for name, value in logging.options.items() if value is not None}
+        elif others := sorted(options.keys() - {"max-size", "max-file"}):
+            self._note("logging.options", f"ignored: {', '.join(others)}; only max-size and max-file have an effect")
         given: dict[str, Any] = {}
         if "max-size" in options:
             given["max_size"] = options["max-size"]
@@ -368,6 +370,8 @@ class ServiceMapping:
         for i, mount in enumerate(service.volumes):
             if mount.volume.nocopy and mount.source is None:
                 self._note(f"volumes[{i}].volume.nocopy", "ignored: an anonymous volume gets the image's files")
+            if mount.volume.labels:
+                self._note(f"volumes[{i}].volume.labels", "ignored: give them to a named volume, under `volumes`")
             match mount.type:
                 case "tmpfs":
                     mode = None if mount.tmpfs.mode in (None, 0, 0o1777) else f"{mount.tmpfs.mode:o}"
@@ -387,6 +391,8 @@ class ServiceMapping:
                 case "bind" if mount.source is not None:
                     if "shared" in str(mount.bind.get("propagation")) or "slave" in str(mount.bind.get("propagation")):
                         self._note(f"volumes[{i}].bind.propagation", "ignored: mounts below the path stay on its node")
+                    if mount.bind.get("recursive") not in (None, "enabled"):
+                        self._note(f"volumes[{i}].bind.recursive", "ignored: mounts below the path are included")
                     if mount.bind.get("selinux"):
                         reason = "ignored: on a node with SELinux, label the path by `chcon -R -t container_file_t`"
                         self._note(f"volumes[{i}].bind.selinux", reason)

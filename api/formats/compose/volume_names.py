@@ -1,7 +1,7 @@
 """Finds the volume that `name:` means, whatever its key is today. Pure.
 
-Volumes are called by the key that they had when they were made, and have their `name:` as a label. Those of released
-versions have no such label.
+Volumes are called by the key that they had when they were made, and have their `name:` as a label, by default that
+of docker compose. Those of released versions have no such label.
 """
 
 from __future__ import annotations
@@ -26,8 +26,11 @@ NAME_LABEL = "hivemind.compose-name"
 
 
 def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tuple[ComposeProject, list[Note]]:
-    """Return the project with the cluster's names in place of the keys of volumes with `name:`, and notes on them."""
-    named = {key: each for key, each in project.volumes.items() if each and each.name and not each.external}
+    """Return the project with the cluster's names in place of the keys of its own volumes, and notes on them."""
+    own_volumes = {
+        key: each or ComposeVolume() for key, each in project.volumes.items() if not (each and each.external)
+    }
+    named = {key: replace(each, name=each.name or f"{stack}_{key}") for key, each in own_volumes.items()}
     if not named:
         return project, []
     present = {short(key): state.volumes[key] for key in sorted(list_keys(state, "volumes", stack))}
@@ -39,12 +42,18 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
         if name not in labelled:
             earlier = (own, name.removeprefix(f"{stack}_").lower() if name.startswith(f"{stack}_") else own)
             found = next((each for each in earlier if each in present and NAME_LABEL not in present[each].labels), None)
-            if found is None and (found := next(_list_renamed(state, project, stack, key, present), None)):
+            renamed = _list_renamed(state, project, stack, key, present) if own_volumes[key].name else iter(())
+            if found is None and (found := next(renamed, None)):
                 notes.append(
                     Note(f"volumes.{key}", f"is volume {found}, which its services have mounted there until now")
                 )
             is_taken = own in present or own in labelled.values()
             labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
+            mounted = next(_list_mounted(state, project, stack, key), None)
+            if found is None and mounted is not None:
+                service, old = mounted
+                text = f"is the new, empty volume {labelled[name]}; volume {old}, which {service} has there now, stays"
+                notes.append(Note(f"volumes.{key}", text))
         keys[key] = labelled[name]
     volumes = {key: each for key, each in project.volumes.items() if key not in keys}
     for key, declared in named.items():
@@ -68,14 +77,19 @@ def _list_renamed(
 ) -> Iterator[str]:
     """Yield the volumes without a label that the file has lost, and that apps mount in the place of `key`."""
     declared = set(map(str.lower, project.volumes))
+    for _, name in _list_mounted(state, project, stack, key):
+        labels = present[name].labels if name in present else {}
+        if name not in declared and NAME_LABEL not in labels and labels.get(LABEL) == stack:
+            yield name
+
+
+def _list_mounted(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[tuple[str, str]]:
+    """Yield each service whose app has a volume where the file mounts `key`, with the name of that volume."""
     for service_name, service in project.services.items():
         paths = {str(mount.get("target")).rstrip("/") for mount in _list_mounts(service) if mount["source"] == key}
         app = state.apps.get(find_key(map_namespaces(state, "apps"), stack, service_name.lower()) or "")
-        for mount in () if app is None else app.spec.volumes:
-            volume = present.get(name := short(mount.name))
-            is_free = volume is not None and name not in declared and NAME_LABEL not in volume.labels
-            if is_free and present[name].labels.get(LABEL) == stack and mount.mount_path.rstrip("/") in paths:
-                yield name
+        mounts = () if app is None else app.spec.volumes
+        yield from ((service_name, short(each.name)) for each in mounts if each.mount_path.rstrip("/") in paths)
 
 
 def _list_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:

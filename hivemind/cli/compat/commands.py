@@ -285,12 +285,14 @@ the user typed."""
 class Meaning(NamedTuple):
     """Either the words of the command here, or an answer for the user.
 
-    `may_lack`: whether it is a success if what the command names does not exist.
+    `may_lack`: whether it is a success if what the command names does not exist. `warnings` name the flags that
+    have no effect here.
     """
 
     words: Sequence[str] = ()
     answer: str = ""
     may_lack: bool = False
+    warnings: Sequence[str] = ()
 
 
 def translate_habit(words: Sequence[str]) -> Meaning | None:

@@ -12,11 +12,22 @@ from hivemind.cli.compat.commands import Meaning
 _NAME, _FILE = ("-p", "--project-name"), ("-f", "--file")
 _OF_PROJECT = (*_NAME, *_FILE, "--env-file", "--profile")
 """Flags before the command, each with a value."""
-_NEEDLESS = ("--remove-orphans", "--wait", "--quiet-pull", "--no-color", "--no-log-prefix", "--no-recreate", "-y")
-_NEEDLESS_VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout")
-"""Flags for what happens anyway, or never: containers have a grace period of their own."""
-_VALUES = (*_NEEDLESS_VALUES, "--format", "--filter", "--status", "--scale", "--pull")
+NEEDLESS = ("--remove-orphans", "--wait", "--quiet-pull", "--no-color", "-y")
+"""Flags for what happens anyway."""
+_GRACE = "containers get the time of their `stop_grace_period`"
+_IGNORED = {
+    "-t": _GRACE,
+    "--timeout": _GRACE,
+    "--rmi": "nodes delete the images that nothing uses; `hivemind image prune` does so now",
+    "--no-recreate": "services that differ from the files are updated; name the others to start only those",
+    "--no-log-prefix": "`hivemind logs SERVICE` shows lines without a prefix",
+}
+"""Flags without an effect, each with what happens instead."""
+_RENAMED = {"--wait-timeout": "--timeout"}
+_VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout", "--format", "--filter", "--status", "--scale", "--pull")
 _EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
+_READING = ("up", "config", "convert")
+"""The commands that read the project's files."""
 _SAME = {
     "images": "image ls",
     "ls": "stack ls",
@@ -46,9 +57,27 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
         project.append((flag, value if equals else left.pop(0)))
     if not left:
         return None
+    verb, given = left[0], left[1:]
+    meaning = _translate_verb(verb, given, project, on_terminal=on_terminal)
+    if meaning is None:
+        return None
+    # These two have flags of their own, before the words of the container's command. With `logs`, -t is another flag.
+    named = [] if verb in ("run", "exec") else [word.partition("=")[0] for word in given]
+    ignored = {flag: _IGNORED[flag] for flag in named if flag in _IGNORED and (verb, flag) != ("logs", "-t")}
+    if verb not in _READING:
+        unread = (flag for flag, _ in project if flag not in (*_NAME, *_FILE))
+        ignored |= dict.fromkeys(unread, f"`{verb}` acts on the stack as it is deployed")
+    return meaning._replace(
+        warnings=[*meaning.warnings, *(f"{flag} is ignored: {why}" for flag, why in ignored.items())]
+    )
+
+
+def _translate_verb(
+    verb: str, given: Sequence[str], project: Sequence[tuple[str, str]], *, on_terminal: bool
+) -> Meaning | None:
+    """Translate a command with its words `given`. `project` has the flags before it, with their values."""
     names = [value for flag, value in project if flag in _NAME]
     stack = [*names, *(value for flag, value in project if flag in _FILE), "."][0]
-    verb, given = left[0], left[1:]
     flags, services = _split_flags(given)
     of_stack = ["--namespace", stack]
     match verb:
@@ -56,19 +85,24 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
             return Meaning(
                 answer=f"`down` is for all services of a file: `hivemind rm -n {stack} {services[0]}` deletes one"
             )
-        case "up" | "config" | "convert":
+        case _ if verb in _READING:
             others = [part for flag, value in project if flag not in _NAME for part in (flag, value)]
             chosen = [part for service in services for part in ("--only", service)]
             flags += ["--prune"] if verb == "up" and "--remove-orphans" in given else []
+            flags = [flag for flag in flags if "--wait" not in given or flag not in ("-d", "--detach")]
             return Meaning(["stack", "deploy" if verb == "up" else "config", *names[:1], *others, *flags, *chosen])
         case "down":
             return Meaning(["stack", "rm", stack, *flags], may_lack=True)
         case "ps" if "--services" in flags:
-            return Meaning(["app", "ls", *of_stack, "--quiet"])
+            others = [flag for flag in flags if flag.startswith("-") and flag not in ("--services", "-a", "--all")]
+            warnings = [f"{flag} is ignored: --services lists all services" for flag in others]
+            return Meaning(["app", "ls", *of_stack, "--quiet"], warnings=warnings)
         case "ps":
-            return Meaning(["container", "ls", *of_stack, *(["--app", services[0]] if services else []), *flags])
+            words = ["container", "ls", *of_stack, *(["--app", services[0]] if services else []), *flags]
+            return Meaning(words, warnings=[f"{each} is ignored: name one service, or none" for each in services[1:]])
         case "logs":
-            return Meaning(["stack", "logs", stack, *(word for word in given if word not in _NEEDLESS)])
+            kept = [word for word in given if word not in (*NEEDLESS, "--no-log-prefix")]
+            return Meaning(["stack", "logs", stack, *_translate_tail(kept)])
         case "run":
             return Meaning(["stack", "run", *of_stack, *given])
         case "exec":
@@ -91,9 +125,15 @@ def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
         value = [left.pop(0)] if word in _VALUES and left else []
         if not word.startswith("-"):
             services.append(word)
-        elif word.partition("=")[0] not in (*_NEEDLESS, *_NEEDLESS_VALUES):
-            flags += [word, *value]
+        elif (flag := word.partition("=")[0]) not in (*NEEDLESS, *_IGNORED):
+            flags += [_RENAMED.get(flag, flag) + word.removeprefix(flag), *value]
     return flags, services
+
+
+def _translate_tail(words: Sequence[str]) -> list[str]:
+    """Translate ``-n 5``. With another value, -n names a namespace, as everywhere here."""
+    pairs = zip(words, [*words[1:], ""], strict=False)
+    return ["--tail" if word == "-n" and (after.isdecimal() or after == "all") else word for word, after in pairs]
 
 
 def _translate_exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:

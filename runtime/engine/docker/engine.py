@@ -166,6 +166,10 @@ class DockerEngine:
     async def image_layers(self, image_id: str) -> Sequence[ImageLayer]:
         return await self._images.layers(image_id)
 
+    async def load_image(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
+        """See `EngineImages.load`."""
+        await self._images.load(archive, image_id, name)
+
     def export_image(self, image_id: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         return self._images.export(image_id)
 

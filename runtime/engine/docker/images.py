@@ -182,6 +182,15 @@ class EngineImages:
             async with self._docker.images.export_image(image_id) as messages:
                 yield _Pieces(messages)
 
+    async def load(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
+        """Load the result of another engine's `export` for `image_id`, under a name with a tag. Raises EngineError."""
+        repo, _, tag = name.rpartition(":")
+        with translated({404: ImageNotFound}):
+            async with self._docker.images.import_image(archive) as documents:
+                async for _ in documents:
+                    continue
+            await self._docker.images.tag(image_id, repo, tag=tag)
+
     async def remove(self, image: StoredImage) -> None:
         """See `Engine.remove_image`."""
         with translated({404: ImageNotFound, 409: ImageInUse}):

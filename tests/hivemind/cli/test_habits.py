@@ -101,6 +101,8 @@ def test_commands_of_other_tools(typed: str, meant: str) -> None:
         ("compose up -d --pull always web db", "stack deploy -d --pull always --only web --only db"),
         ("compose -f a.yaml config --services", "stack config -f a.yaml --services"),
         ("compose ps --services", "app ls --namespace . --quiet"),
+        ("compose up -d --wait --wait-timeout=9", "stack deploy --timeout=9"),
+        ("compose logs -n 5 -t web", "stack logs . --tail 5 -t web"),
         ("compose top", "stats --namespace ."),
         ("compose down -v -t 10", "stack rm . -v"),
         ("compose -p shop down --rmi all", "stack rm shop"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -65,6 +66,14 @@ async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
     (tmp_path / "copy").mkdir()
     read_archive(tmp_path / "copy", io.BytesIO(client.archives["/volumes/b/restore"]))
     assert (tmp_path / "copy/sub/file").read_text() == "b" * 3_000_000
+
+
+@pytest.mark.parametrize(("user", "filled"), [("{}:5", {"a"}), ("1{}", set())])
+async def test_an_empty_folder_is_copied_for_the_user_who_owns_it(tmp_path: Path, user: str, filled: set[str]) -> None:
+    os.chown(tmp_path, owner := os.getuid() or 1000, -1)
+    web = {"user": user.format(owner), "volumes": [{"type": "volume", "source": "a", "target": "/a"}]}
+    project = Project(name="shop", document={"services": {"web": web}}, folders={"a": Folder(tmp_path)})
+    assert await fill_volumes(FakeClient(), project, {}) == filled
 
 
 async def test_a_copy_says_which_services_are_tied_to_its_node(project: Project, capsys: Any) -> None:

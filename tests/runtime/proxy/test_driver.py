@@ -18,9 +18,10 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.commands import AddNode, DeleteApp, ReportTasks, StartNode, TaskReport
+from consensus.commands import AddNode, Batch, CreateDeployment, DeleteApp, ReportTasks, StartNode, TaskReport
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import Certificate, IssuedCertificate, PemBundle
+from consensus.model.deployment import Change
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import HttpRoute
 from consensus.model.node import ConditionKind, NodeFacts
@@ -483,3 +484,20 @@ async def test_replicas_come_and_go_without_a_look_at_other_routes(tmp_path, mon
             return {name for name, port in ports.items() if f"{net.container_address}:{port} " in text} == {"b", "c"}
 
         await wait_until_async(is_saved, 60, "the file for the next reload has the new servers")
+
+
+async def test_no_request_fails_while_a_domain_goes_to_another_app(tmp_path: Path) -> None:
+    async with proxies(tmp_path) as net, trio.open_nursery() as nursery:
+        (old,) = await net.deploy(replace(web(), replicas=1))
+        (new,) = await net.deploy(replace(web(), name="front", replicas=1, routes=[]))
+        await net.running(new, await net.container("new"))
+        await net.running(old, await net.container("old"))
+        await net.answers("n1", "old")
+        load = Load(f"http://{net.addresses['n1']}:{net.ports.http_port}/")
+        nursery.start_soon(load.run)
+        await load.answered_by("old")
+        front = replace(web(), name="front", replicas=1)
+        await net.cluster.do(Batch([DeleteApp("web"), CreateDeployment("front", Change(spec=front), execute=True)]))
+        await load.answered_by("new")
+        load.end()
+    assert load.problems == []

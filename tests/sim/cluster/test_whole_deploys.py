@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import random
+from pathlib import Path
 
 import pytest
 
 from tests.sim.cluster.test_repeated_deploys import PROGRAMS, STORY, Stack, service
 from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.waiting import wait_until
 
 SERVING: list[str] = []
 """The versions whose containers run now."""
@@ -17,13 +19,18 @@ TOGETHER: list[set[str]] = []
 HEALTHY = {"test": ["CMD", "true"], "interval": "1s", "retries": 1}
 
 
+def read_configs(path):
+    return "".join(each.read_text() for each in ([path] if path.is_file() else path.rglob("*")) if each.is_file())
+
+
 async def serve(process):
-    SERVING.append(process.argv[1])
+    files = (Path(mount.source) for mount in process.spec.mounts if mount.kind == "bind")
+    SERVING.append(version := " ".join([process.argv[1], *map(read_configs, files)]))
     TOGETHER.append(set(SERVING))
     try:
         return await process.serve(lambda path: (200, process.argv[1]))
     finally:
-        SERVING.remove(process.argv[1])
+        SERVING.remove(version)
         TOGETHER.append(set(SERVING))
 
 
@@ -125,3 +132,18 @@ def test_after_each_deploy_the_stack_is_wholly_the_last_good_project(stack, seed
         good = good if is_broken else services
         assert list_changes(stack, good) == [], text
         assert stack.count_running().keys() == good.keys(), text
+
+
+@pytest.mark.parametrize("keeps_worker", [True, False])
+def test_a_return_brings_back_the_versions_of_configs(stack, keeps_worker):
+    def deploy_with(text, code, worker="worker"):
+        check = service("check-files && serve web", configs=["settings"], healthcheck=HEALTHY, restart="always")
+        services = {worker: server(worker, configs=["settings"], port=28103), "web": check}
+        return deploy(stack, services, code, configs={"settings": {"content": text}})
+
+    deploy_with("good", 0)
+    text = deploy_with("broken", 1, "worker" if keeps_worker else "renamed")
+    assert "has returned to what it was" in text, text
+    wait_until(lambda: set(SERVING) == {"web good", "worker good"}, 60, lambda: str(SERVING))
+    deploy_with("better", 0)
+    wait_until(lambda: set(SERVING) == {"web better", "worker better"}, 60, lambda: str(SERVING))

@@ -92,9 +92,16 @@ def _list(convert: Convert) -> Convert:
     ]
 
 
-def _allow_text(field: str, long: Convert) -> Convert:
+def _allow_text(field: str, long: Convert, *, is_required: bool = True) -> Convert:
     """Return an object that may also be written as the text of one of its fields."""
-    return lambda value, place, folder: long({field: value} if isinstance(value, str) else value, place, folder)
+
+    def converted(value: Any, place: str, folder: Path) -> Any:
+        found = long({field: value} if isinstance(value, str) else value, place, folder)
+        if is_required and found.get(field) in (None, []):
+            raise ComposeError(f"{place}.{field}: required, but missing")
+        return found
+
+    return converted
 
 
 def _convert_label_files(value: Any, place: str, folder: Path) -> list[str]:
@@ -307,7 +314,7 @@ _BUILD = _make_object_converter(
 _SERVICE = _make_object_converter(
     annotations=_LABELS,
     attach=_FLAG,
-    build=_allow_text("context", _BUILD),
+    build=_allow_text("context", _BUILD, is_required=False),
     blkio_config=_accept_anything,
     cap_add=_TEXTS,
     cap_drop=_TEXTS,

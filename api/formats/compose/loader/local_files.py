@@ -139,6 +139,10 @@ class _Embedding:
                 mounts.append(mount)
                 continue
             place, source = f"services.{name}.volumes[{i}]", Path(mount["source"])
+            if (mount.get("bind") or {}).get("create_host_path") is False and not source.exists():
+                self._warnings.append(
+                    f"{place}.bind.create_host_path: ignored: the missing path becomes an empty folder"
+                )
             self._note_separate(source, normal(mount["target"]), sources)
             if (found := self._layout.find_place(source)) is not None:
                 mounts.append(self._add_volume(found, source, mount))

@@ -1,0 +1,116 @@
+"""Fetches an image from another node's engine, when its registry has dropped the digest."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+import structlog
+import trio
+
+from consensus.model.node import NodeFacts, NodeStatus
+from consensus.store.state import State
+from runtime.container_access import GatewayError
+from runtime.engine.base import Engine, ImageRef
+from runtime.engine.errors import EngineError, ImageNotFound
+from runtime.peers.channel import PeerStream
+from runtime.peers.errors import PeerError
+from runtime.peers.nodes import Nodes, Service
+from runtime.tasks.image_pulls import ImageRequest
+
+log = structlog.get_logger()
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """The image that a node has for a request. `image_id` is empty if it has none that the namespace may use."""
+
+    image_id: str = ""
+    architecture: str = ""
+
+
+FIND = Service("image.find", ImageRequest, Offer)
+_EXPORT = "image.export"
+_STALL_S = 300.0
+"""The longest pause of an archive. An engine packs a large image before it sends the first byte."""
+
+
+class PeerImages:
+    """Asks the other nodes for images, and answers them.
+
+    Args:
+        load: loads an archive, as `EngineImages.load` does; None if the engine cannot.
+        find: returns the image on this node for a request with the policy `never`. Raises EngineError.
+    """
+
+    def __init__(
+        self,
+        nodes: Nodes,
+        get_state: Callable[[], State],
+        facts: NodeFacts,
+        engine: Engine,
+        *,
+        load: Callable[[AsyncIterator[bytes], str, str], Awaitable[None]] | None,
+        find: Callable[[ImageRequest], Awaitable[ImageRef]],
+    ) -> None:
+        self._nodes = nodes
+        self._get_state = get_state
+        self._facts = facts
+        self._engine = engine
+        self._load = load
+        self._find = find
+        if load is not None:
+            nodes.serve(FIND, self._offer)
+            nodes.serve_stream(_EXPORT, self._export)
+
+    async def fetch(self, image: str, namespace: str, name: str) -> bool:
+        """Load `image`, which has a digest, under `name`. Return whether a node has given it."""
+        if self._load is None:
+            return False
+        request = ImageRequest(image, namespace, "never")
+        ready = (node.id for node in self._get_state().nodes.values() if node.status is NodeStatus.READY)
+        for node_id in sorted(set(ready) - {self._nodes.node_id}):
+            try:
+                offer = await self._nodes.call(node_id, FIND, request)
+                if offer.image_id and self._facts.runs(offer.architecture):
+                    async with self._nodes.open_stream(node_id, _EXPORT, request) as stream:
+                        await self._load(_Archive(stream), offer.image_id, name)
+                    log.info("image_fetched_from_node", image=image, node=node_id)
+                    return True
+            except (GatewayError, PeerError, EngineError) as error:
+                log.info("image_not_fetched_from_node", image=image, node=node_id, reason=str(error))
+        return False
+
+    async def _offer(self, request: ImageRequest) -> Offer:
+        try:
+            found = await self._find(ImageRequest(request.image, request.namespace, "never"))
+        except EngineError as error:
+            if not isinstance(error, ImageNotFound):
+                log.warning("image_not_offered", image=request.image, reason=str(error))
+            return Offer()
+        return Offer(found.image_id, found.architecture)
+
+    async def _export(self, peer: str, body: Any, stream: PeerStream) -> None:
+        """Send the archive. The other engine refuses one that ends early."""
+        if image_id := (await self._offer(msgspec.convert(body, ImageRequest))).image_id:
+            try:
+                with suppress(PeerError):
+                    async with self._engine.export_image(image_id) as pieces:
+                        async for piece in pieces:
+                            await stream.send(piece)
+            except EngineError as error:
+                log.warning("image_not_exported", image=image_id, reason=str(error))
+
+
+class _Archive(AsyncIterator[bytes]):
+    def __init__(self, stream: PeerStream) -> None:
+        self._stream = stream
+
+    async def __anext__(self) -> bytes:
+        piece = b""
+        with trio.move_on_after(_STALL_S):
+            piece = await self._stream.receive()
+        if not piece:
+            raise StopAsyncIteration
+        return piece

@@ -1,0 +1,60 @@
+"""An image whose digest the registry has dropped reaches a second machine from the first."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+import pytest
+
+from tests.e2e.lab_cluster import LabCluster
+from tests.e2e.test_base_images import enter_network
+from tests.lab.engines import RELEASES, why_no_releases
+from tests.lab.lab import Lab
+from tests.support.images import busybox_layer
+from tests.support.registry import Registry
+
+pytestmark = pytest.mark.lab
+
+
+@pytest.mark.parametrize("release", ["installed", pytest.param("docker-28-containerd", marks=pytest.mark.soak)])
+def test_a_node_gets_the_image_from_another(tmp_path, release):
+    if release != "installed" and (reason := why_no_releases()):
+        pytest.skip(reason)
+    with ExitStack() as stack:
+        lab = stack.enter_context(Lab(2, release=RELEASES[release]))
+        # Engines speak plain HTTP only with their own loopback. The second registry never has the image.
+        for number in (2, 1):
+            with enter_network(lab.host(number)):
+                registry = stack.enter_context(Registry(port=5000))
+        cluster = stack.enter_context(LabCluster(lab, data_dir=tmp_path))
+        # Padded, because containerd neither downloads nor exports a layer that it has unpacked already.
+        old = registry.push("web:1", layer=busybox_layer() + bytes(1024), command=["sleep", "3600"], RELEASE="old")
+
+        def run(*words):
+            done = cluster.cli(1, *words)
+            assert done.returncode == 0, done.stdout + done.stderr
+            return done.stdout
+
+        def read_releases():
+            return [
+                run("exec", each["id"], "sh", "-c", "echo -n $RELEASE") for each in cluster.wait_running(1, "web", 2)
+            ]
+
+        second = cluster.node(2)
+        run("node", "drain", second.name)
+        run("run", "--name", "web", "--pull", "always", "--stop-signal", "SIGKILL", f"{registry.host}/web:1")
+        registry.push("web:1", command=["sleep", "3600"], RELEASE="new")
+        registry.drop(old)
+        run("node", "activate", second.name)
+        run("scale", "web=2")
+        assert len({each["node_id"] for each in cluster.wait_running(1, "web", 2)}) == 2
+        assert read_releases() == ["old", "old"]
+
+        # The image stays when unused ones go, and the next daemon finds it without another node.
+        second.sigterm()
+        second.start()
+        cluster.wait_ready(cluster.numbers)
+        run("image", "prune")
+        run("node", "drain", cluster.node(1).name, "--wait")
+        assert {each["node_id"] for each in cluster.wait_running(1, "web", 2)} == {second.name}
+        assert read_releases() == ["old", "old"]
