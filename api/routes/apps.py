@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from api.admission import image_checks
 from api.admission.host_access.admission import authorise_spec
@@ -14,7 +15,7 @@ from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.events.feed import Filter, all_remembered
-from api.http.errors import InternalError, translate_refusal
+from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -27,10 +28,13 @@ from api.specs.app_updates import update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.views.app import AppDetail, AppItem, app_detail, app_item
-from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
+from api.views.stack import LABEL as STACK_LABEL
+from api.views.stack import find_files_secret
+from consensus.commands import CreateDeployment, DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.log.features import ENDING_APPS
 from consensus.model.app import App
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
+from consensus.model.deployment import Change
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
@@ -196,11 +200,38 @@ async def _resize(call: Call, command: ScaleApp | StopApp | StartApp, message: s
 
 
 async def restart(call: Call) -> Response:
-    """Replace the replicas of an app one after the other."""
+    """Replace the replicas of an app one after the other.
+
+    With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose file.
+    """
     body = await call.decode_body(NameBody)
     name = call.resolve_key("apps", body.name)
-    await call.propose(RestartApp(name=name), about=("apps", name))
+    if not await _deploy_newer_image(call, name):
+        await call.propose(RestartApp(name=name), about=("apps", name))
     return Response(Message(name=short(name), message="Application restarted successfully"))
+
+
+async def _deploy_newer_image(call: Call, name: str) -> bool:
+    """Return whether a deployment replaces the replicas, as `kubectl rollout restart` does after a tag has moved."""
+    app = call.state.apps.get(name)
+    if app is None or app.spec.pull_policy != "always" or not app.spec.image_digest or call.depth:
+        return False
+    spec, namespace = replace(app.spec, image_digest=""), app.spec.namespace
+    is_of_compose = STACK_LABEL in spec.labels and find_files_secret(call.state, namespace) is not None
+    if is_of_compose or not call.identity.reach(_TO_UPDATE).holds(namespace):
+        return False
+    pins = await image_pins.refresh(call, [spec], namespace, is_for_all=False)
+    call.warnings += pins.warnings
+    found = pins.resolved.get(spec.image)
+    if found is None or found.digest == app.spec.image_digest:
+        return False
+    change = Change(image=spec.image, image_digest=found.digest, image_architectures=found.architectures)
+    try:
+        await call.propose(CreateDeployment(name, change, execute=True), about=("apps", name))
+    except (Conflict, PermissionDenied) as refusal:
+        call.warnings.append(f"{spec.image} has a newer image, which the app does not get: {refusal.message}")
+        return False
+    return True
 
 
 async def delete_app(call: Call) -> Response:

@@ -94,6 +94,7 @@ async def create(call: Call) -> Response:
     spec = await call.place_new_row(await call.decode_body(JobSpec))
     refuse_problems(spec.problems())
     authorise_data_access(call, spec)
+    spec = image_pins.follow_tag(call.state, spec)
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
@@ -112,7 +113,7 @@ async def update(call: Call) -> Response:
     refuse_problems(body.problems())
     spec = await call.place_replacement(body, "name", before)
     authorise_data_access(call, spec)
-    spec = image_pins.drop_stale_digests(spec, before)
+    spec = image_pins.follow_tag(call.state, image_pins.drop_stale_digests(spec, before))
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace, before)
     outcome = await call.propose(UpdateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]

@@ -2,8 +2,8 @@
 
 The digest is stored with the spec, so that all replicas run the same image, whenever and wherever they start. Images
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
-deployment, and in its hooks and variants. Scaling, restarts, rollbacks and deployments that change other settings keep
-the stored digest. So does a deploy of files that leaves an app as it is, unless it asks for `refresh`.
+deployment, and in its hooks and variants. Scaling, rollbacks and deployments that change other settings keep the stored
+digest. So do a restart and a deploy of files that leaves an app as it is, unless they ask for `refresh`.
 
 An unreachable registry does not prevent a deploy. An image that the app already has keeps its digest; any other is
 deployed by its tag, which each node then resolves itself. The response says so in `warnings`.
@@ -24,6 +24,7 @@ from consensus.log.features import FIELDS_SINCE
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import ImageFound, lacks_digest, with_digest
 from consensus.model.image_pin import images_without_digest, with_digests
+from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
@@ -74,6 +75,15 @@ def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None)
     named: list[WorkloadSpec | SideContainer] = [spec, *spec.side_containers]
     images = [one.image for one in named if one.pull_policy != "never" and lacks_digest(one)]
     return images if spec.pull_policy == "never" else [*images, *images_without_digest(strategy)]
+
+
+def follow_tag(state: State, spec: JobSpec) -> JobSpec:
+    """Return a job whose runs each look its tag up, if it has a schedule and `pull_policy: always`.
+
+    Not under a security policy, which judges an image once, by its digest.
+    """
+    follows = spec.schedule and spec.pull_policy == "always" and not spec.image_digest and not state.image_policies
+    return replace(spec, resolve_image=False) if follows else spec
 
 
 def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:

@@ -43,7 +43,7 @@ def cli() -> None:
 
     \b
     hivemind login --server http://127.0.0.1:4483
-    hivemind run --name web --replicas 3 --publish 8080:80 nginx
+    hivemind run --name web --replicas 3 --publish 8080:80 nginx:1.29
     hivemind ps
     hivemind logs web --follow
     """

@@ -194,6 +194,8 @@ async def test_the_status_of_the_commit_links_to_the_preview(shop):
     pipeline, target = shop.state.pipelines[run.pipeline], CommitStatus(type="gitea")
     body = json.loads(commit_status(pipeline, replace(run, status=PipelineRunStatus.SUCCESS), A, target, "token").body)
     assert (body["context"], body["target_url"]) == ("hivemind/shop/preview", "https://shop-pr-7.preview.example.com")
+    # Without `ref`, GitLab adds the status to the pipeline that the merge request has.
+    assert "ref" not in json.loads(commit_status(pipeline, run, A, replace(target, type="gitlab"), "token").body)
 
 
 async def test_the_domains_and_volumes_of_production_are_replaced(shop):

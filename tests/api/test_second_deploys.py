@@ -154,3 +154,21 @@ async def test_a_volume_that_gets_a_name_is_another_one_and_the_deploy_says_so(a
         (await deploy_text(admin, text % "name: other"))["warnings"]
     )
     assert of(await deploy_text(admin, text % ""))["volume data"] == "none"
+
+
+@pytest.mark.parametrize(("policy", "digest"), [("always", NEW), ("missing", OLD)])
+async def test_a_restart_follows_the_tag_if_the_app_always_pulls(
+    admin: Any, world: Any, policy: str, digest: str
+) -> None:
+    world.registry.images["web"] = OLD
+    await admin.send("POST", "/deploy", {"name": "web", "image": "web", "pull_policy": policy})
+    world.registry.images["web"] = NEW
+    assert (await admin.send("POST", "/restart", {"name": "web"}))[0] == 200
+    assert find_coming_spec(world.fsm.state, world.fsm.state.apps["web"]).image_digest == digest
+
+
+@pytest.mark.parametrize(("policy", "image"), [("always", "report"), ("missing", f"report@{OLD}")])
+async def test_each_run_of_a_schedule_pulls_the_tag_if_told_to(admin: Any, world: Any, policy: str, image: str) -> None:
+    world.registry.images["report"] = OLD
+    await admin.send("POST", "/jobs", {"name": "a", "image": "report", "schedule": "@daily", "pull_policy": policy})
+    assert world.fsm.state.jobs["a"].spec.pinned_image == image

@@ -46,7 +46,7 @@ def images(lab: Lab) -> None:
     server = find_postgres()
     if server is None or missing_programs():
         pytest.skip("needs the programs of Debian's packages nginx, redis-server and postgresql")
-    for archive in (postgres_archive(server), redis_archive(), nginx_archive()):
+    for archive in (postgres_archive(server), redis_archive(is_older=True), nginx_archive()):
         for host in lab.hosts:
             host.engine.load_image(archive)
 

@@ -85,7 +85,7 @@ exec httpd -f -p 8000
 
 @contextmanager
 def open_visited_site(folder: Path) -> Iterator[VisitedSite]:
-    images = [nginx_archive(), redis_archive(), postgres_archive(clients=["psql", "pg_isready"])]
+    images = [nginx_archive(), redis_archive(is_older=True), postgres_archive(clients=["psql", "pg_isready"])]
     with open_floating_site(folder / "cluster", hosts=3, images=images, options=["--pool-max-size", "2Gi"]) as site:
         (folder / "site").mkdir()
         files = {"compose.yaml": _COMPOSE, "nginx.conf": _NGINX, "api.sh": _API, "site/photo": _PHOTO}

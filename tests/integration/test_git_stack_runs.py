@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import httpx2
 import pytest
 
+from tests.hivemind.cli.test_sops import FILES as SOPS_FILES
 from tests.support.cluster import Cluster
 from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
@@ -126,7 +127,7 @@ def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
 
     def is_built(path):
         commit = {"id": site.git.push("A change", {path: "again"}), "modified": [path]}
-        body = json.dumps({"ref": "refs/heads/main", "after": commit["id"], "commits": [commit]})
+        body = json.dumps({"ref": "refs/heads/main", "before": "1" * 40, "after": commit["id"], "commits": [commit]})
         headers = {"X-Gitlab-Token": hook["secret"], "X-Gitlab-Event": "Push Hook", "Content-Type": "application/json"}
         return bool(site.client.post(hook["path"], content=body, headers=headers).json()["data"].get("run_id"))
 
@@ -227,3 +228,24 @@ def test_a_deploy_is_finished_after_its_daemon_was_killed(site):
     run = site.push("crash", {"crash/word": "two"}, kill_in_rollout)
     assert run["status"] == "success", run
     assert site.get_app("crash", "web")["image_digest"] != before
+
+
+def test_files_of_sops_are_decrypted_and_missing_files_do_not_pass_in_silence(site):
+    key, sealed = ((SOPS_FILES / name).read_text() for name in ("key.txt", "app.env"))
+    site.ask("POST", "/security/secrets/create", {"name": "age", "namespace": "vault", "value": key})
+    site.follow("vault", secret_variables={"SOPS_AGE_KEY": "age"})
+    web = {
+        "image": BUSYBOX_IMAGE,
+        "command": ["sh", "-c", _SLEEP],
+        "env_file": "app.env",
+        "environment": {"KEY": "${SOPS_AGE_KEY:-hidden}"},
+        "volumes": ["./app.conf:/app.conf:ro"],
+    }
+    files = {"compose.yaml": json.dumps({"services": {"web": web}}), "app.env": sealed, "app.conf": "a"}
+    site.deploy("vault", {f"vault/{name}": text for name, text in files.items()})
+    environment = site.get_app("vault", "web")["env"]
+    assert (environment["A"], environment["KEY"]) == ("b c", "hidden")
+    assert "app.conf does not exist" in site.deploy("vault", {"vault/app.conf": None})["log"]
+    manifest = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {a: b}}"
+    run = site.push("vault", {"vault/compose.yaml": None, "vault/map.yaml": manifest})
+    assert (run["status"], "--type" in run["message"], site.list_apps("vault")) == ("failed", True, ["web"]), run

@@ -101,6 +101,7 @@ GIVEN = {
     "git-stacks": """
         hivemind stack deploy blog --repository https://github.com/user/blog --path deploy
         git clone -q blog-origin blog
+        echo '# A key of age' > key.txt
         git -C blog -c user.name=Ann -c user.email=ann@example.com commit -q --allow-empty -m Again
         git -C blog push -q
     """,

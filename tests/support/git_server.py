@@ -80,12 +80,15 @@ class GitServer:
         self._server.shutdown()
         self._server.server_close()
 
-    def push(self, message: str, files: Mapping[str, str]) -> str:
-        """Commit `files` to the branch main. Returns the commit's hash."""
+    def push(self, message: str, files: Mapping[str, str | None]) -> str:
+        """Commit `files` to the branch main; None deletes one. Returns the commit's hash."""
         for name, text in files.items():
             path = self._work / name
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(text)
+            if text is None:
+                path.unlink()
+            else:
+                path.write_text(text)
         self._git(self._work, "add", "--all")
         self._git(self._work, "commit", "--quiet", "-m", message)
         self._git(self._work, "push", "--quiet", "--no-verify", "--force", str(self._bare), "main")

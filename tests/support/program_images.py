@@ -104,8 +104,8 @@ def nginx_archive(name: str = NGINX_IMAGE) -> bytes:
     return image_archive(name, layer, image_config(layer, process))
 
 
-def redis_archive(name: str = REDIS_IMAGE) -> bytes:
-    """`args` that begin with a dash are those of the server."""
+def redis_archive(name: str = REDIS_IMAGE, *, is_older: bool = False) -> bytes:
+    """`args` that begin with a dash are those of the server. Only older images declare a VOLUME."""
     layer = program_layer(
         ["/usr/bin/redis-server", "/usr/bin/redis-cli", "/usr/bin/setpriv"],
         users={"redis": 999},
@@ -117,7 +117,7 @@ def redis_archive(name: str = REDIS_IMAGE) -> bytes:
         "Cmd": ["redis-server"],
         "Env": ["PATH=/usr/local/bin:/usr/bin:/bin"],
         "ExposedPorts": {"6379/tcp": {}},
-        "Volumes": {"/data": {}},
+        "Volumes": {"/data": {}} if is_older else None,
         "WorkingDir": "/data",
     }
     return image_archive(name, layer, image_config(layer, process))
@@ -152,7 +152,7 @@ def mariadb_archive(name: str = MARIADB_IMAGE) -> bytes:
 def postgres_archive(name: str = POSTGRES_IMAGE, *, clients: Iterable[str] = ()) -> bytes:
     """A new database gets the superuser's password from POSTGRES_PASSWORD or the file POSTGRES_PASSWORD_FILE.
 
-    `clients` are more of PostgreSQL's programs, such as psql.
+    The data is where the images up to version 17 have it. `clients` are more of PostgreSQL's programs, such as psql.
     """
     server = find_postgres()
     assert server is not None, "PostgreSQL is not installed"

@@ -121,6 +121,7 @@ async def deploy(
         *note_policies(call.state, namespace, wanted, dry_run=dry_run),
     )
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes))
+    wanted = replace(wanted, jobs={name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()})
     # A rebuilt image of the cluster is a change, although its name is the same.
     wanted = _pin_all(wanted, image_pins.pin_held_images(call.state, wanted.workloads, namespace))
     if stage == "last":

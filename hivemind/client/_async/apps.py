@@ -43,7 +43,11 @@ class AsyncAppMethods(AsyncOperations):
         return typed(await self.post(f"/apps/{path_part(name)}/start"), models.Scaled)
 
     async def restart(self, name: str) -> models.Done:
-        """Replace the replicas of an app one after the other."""
+        """Replace the replicas of an app one after the other.
+
+        With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose
+        file.
+        """
         return typed(await self.post("/restart", {"name": name}), models.Done)
 
     async def priority_classes(self, **query: Scalar) -> Page[models.PriorityClass]:

@@ -36,6 +36,8 @@ _ID = re.compile(r"\b[0-9a-f]{10}\b")
 _NUMBER = re.compile(r"\d[\d:.TZ-]*")
 """Times, addresses and numbers, which differ from those in the pages, as ids do."""
 _FILE = re.compile(r"`?([\w.-]+\.(?:yaml|json))\b`?")
+_TAGS = {"nginx": "1.29", "postgres": "18", "alpine": "3.22", "busybox": "1.37"}
+"""With these tags, the images in the pages stand for the same image here as without a tag."""
 
 
 class Reader:
@@ -50,7 +52,8 @@ class Reader:
         self, cluster: Cluster, folder: Path, words: Mapping[str, str], *, untyped: Collection[str] = NOT_TYPED
     ) -> None:
         self._untyped = tuple(untyped)
-        self._cluster, self._home, self._folder, self._words = cluster, folder, folder, words
+        self._cluster, self._home, self._folder = cluster, folder, folder
+        self._words = {**{f"{name}:{tag}": words[name] for name, tag in _TAGS.items() if name in words}, **words}
         inherited = clean_environment()
         program = folder / "bin/hivemind"
         program.parent.mkdir()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
 from hivemind.manual.markdown import links
 from hivemind.manual.pages import INDEX, pages
-from tests.hivemind.manual.shell import PAGES, ROOT, parse_page
+from tests.hivemind.manual.shell import PAGES, ROOT, blocks, parse_page
 
 DOCS = ROOT / "hivemind" / "docs"
 
@@ -32,3 +33,17 @@ def test_the_index_has_all_pages_with_their_titles() -> None:
     assert {page.topic for page in pages()} == {path.stem for path in DOCS.glob("*.md")} - {INDEX}
     wrong = [page.topic for page in pages() if not page.text.startswith(f"# {page.title}\n")]
     assert not wrong, f"hivemind/docs/{INDEX}.md has other titles for {', '.join(wrong)}"
+
+
+_UNTAGGED = re.compile(
+    r"""(?:\bimage"?: "?|--image[ =])([a-z][\w./-]*)(?![\w./:@…-])"""
+    r"|hivemind run [^\n`#]*? (nginx|postgres|redis|mysql|mariadb|alpine|busybox)(?![\w./:-])"
+)
+_OWN_IMAGES = {"hivemind", "hivemind/whoami", "web"}
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+def test_examples_name_images_with_a_version(page: Path) -> None:
+    """`latest` moves on, as when PostgreSQL 18 changed the path of its data."""
+    found = {match[1] or match[2] for block in blocks(page) for match in _UNTAGGED.finditer(block.text)}
+    assert found - _OWN_IMAGES == set()

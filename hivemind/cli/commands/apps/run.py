@@ -72,9 +72,9 @@ def run(
     -it: these exit with the exit code of the command. Options come before IMAGE.
 
     \b
-    hivemind run --name shop -p 8080:80 nginx
-    hivemind run --rm alpine df -h
-    hivemind run -it alpine                           a shell in a new container
+    hivemind run --name shop -p 8080:80 nginx:1.29
+    hivemind run --rm alpine:3.22 df -h
+    hivemind run -it alpine:3.22                      a shell in a new container
 
     Short for `hivemind app deploy --name NAME --image IMAGE -- ARGS`.
     """

@@ -25,7 +25,7 @@ def domain() -> None:
     """Manage the domains of apps, and show why one does not answer.
 
     \b
-    hivemind run --name web --domain shop.example.com=80 nginx
+    hivemind run --name web --domain shop.example.com=80 nginx:1.29
     hivemind domain info shop.example.com
     """
 
