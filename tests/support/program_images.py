@@ -112,7 +112,7 @@ def redis_archive(name: str = REDIS_IMAGE, *, is_older: bool = False) -> bytes:
         folders={"data": 999},
         texts={"usr/local/bin/docker-entrypoint.sh": _REDIS_ENTRYPOINT},
     )
-    process = {
+    process: dict[str, object] = {
         "Entrypoint": ["docker-entrypoint.sh"],
         "Cmd": ["redis-server"],
         "Env": ["PATH=/usr/local/bin:/usr/bin:/bin"],
