@@ -58,7 +58,11 @@ class History:
             else:
                 edit = self._rng.choice(edits)
                 edit()
-                yield self._make_step(edit.__name__.replace("_", " ").strip(), self._choose_commands())
+                commands = self._choose_commands()
+                if edit == self._move_domain:
+                    # A service whose profile is not chosen keeps its domain, and the deploy is then refused.
+                    commands = [each if each[0] == "--profile" else ["--profile", "ops", *each] for each in commands]
+                yield self._make_step(edit.__name__.replace("_", " ").strip(), commands)
 
     def _make_step(self, edit: str, commands: list[list[str]]) -> Step:
         services = {name: {**keys, "environment": {"SERVICE": name}} for name, keys in self._services.items()}

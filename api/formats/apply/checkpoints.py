@@ -17,6 +17,7 @@ from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.task import Task
+from consensus.queries.endings import must_complete
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_drift import list_members
 from consensus.store.names import find_or_make_key
@@ -106,6 +107,12 @@ def _has_completed(state: State, app: App) -> bool:
     return bool(replicas) and all(task.has_completed and task.revision == app.revision for task in replicas)
 
 
+def _is_one_shot(state: State, app: App) -> bool:
+    """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
+    last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
+    return must_complete(state, app) or (last is not None and last.one_shot)
+
+
 def has_broken(before: ReplacedObjects, failed: Sequence[str]) -> bool:
     """Return whether the deploy has changed one of the `failed` apps and jobs, which was not down before."""
     return any((name in before.apps or name in before.jobs) and name not in before.down for name in failed)
@@ -116,7 +123,8 @@ def plan_return(
 ) -> tuple[list[Planned], list[str]]:
     """Return the changes that bring `replaced` back, and warnings about what they cannot take back.
 
-    `is_asked`: whether a person wants it. Otherwise, an app does not return to a version that was down.
+    `is_asked`: whether a person wants it. Otherwise, an app does not return to a version that was down, and the old
+    version of a one-shot does not run again.
     """
     apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
     for name, old in replaced.apps.items():
@@ -129,7 +137,7 @@ def plan_return(
             warnings.append(f"{name} has run to its end: what it has done, such as a migration, is not taken back")
             if old is not None:
                 del apps[name]
-        elif name in replaced.down and not is_asked:
+        elif not is_asked and (name in replaced.down or (old is not None and _is_one_shot(state, app))):
             del apps[name]
         elif old is not None and old.pinned_image != app.spec.pinned_image and app.spec.written_volumes:
             volumes = ", ".join(sorted(each if each[0] == "/" else short(each) for each in app.spec.written_volumes))
