@@ -162,7 +162,8 @@ class Api:
         permission = cors.handle_preflight(request.method, request.headers, origins)
         if permission is not None:
             return permission
-        self.dispatcher.admit(caller, cost=0 if is_probe or came_from_run(request.scope) else 1)
+        cost = 0 if is_probe or came_from_run(request.scope) else 1
+        self.dispatcher.admit(caller, "reads" if request.method in ("GET", "HEAD") else "writes", cost=cost)
         if request.path in (install.SCRIPT, install.PROGRAM):
             return await install.respond(self._installer, request, self._settings.trusted_proxies)
         if request.path == install.PROGRESS:
@@ -193,7 +194,7 @@ class Api:
     def _admit_websocket(self, scope: Mapping[str, Any], caller: Caller, origin: str | None, host: str | None) -> None:
         """Raises ApiError if the WebSocket is refused before its credentials are read."""
         self._require_tls(scope)
-        self.dispatcher.admit(caller)
+        self.dispatcher.admit(caller, "WebSockets")
         if not cors.may_connect(origin, host, self._settings.cors_origins and self._list_origins(origin, scope)):
             raise PermissionDenied(f"web pages of {origin} may not connect: the origin is not in --cors-origins")
 

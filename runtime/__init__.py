@@ -22,6 +22,7 @@ node/           measures this node, and reports its state to the cluster
 supervision/    keeps an unexpected error from stopping more than its own part, task or app
 peers/          how this package talks to other nodes
 container_access  the logs, statistics, health and commands of a container as values, and the errors of gateways
+outgoing_tls    what the daemon trusts when it connects to the servers that users name
 oom_scores      which processes the kernel kills first when memory runs out
 system_calls    calls of Linux that some builds of Python lack
 tar_headers     reads the headers of users' archives within limits

@@ -23,6 +23,7 @@ import trio
 
 from consensus.queries.node_addresses import is_of_node
 from consensus.store.state import State
+from runtime.outgoing_tls import make_client_context
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
@@ -74,7 +75,7 @@ class UserUrls:
         It trusts the certificates of the system, and those in `ca_file`. Raises OSError if that cannot be read.
         """
         # In a thread, because it takes 20 ms.
-        context = await trio.to_thread.run_sync(ssl.create_default_context)
+        context = await trio.to_thread.run_sync(make_client_context)
         if ca_file:
             await trio.to_thread.run_sync(context.load_verify_locations, ca_file)
         async with httpx2.AsyncClient(

@@ -152,7 +152,12 @@ class Identity(Struct, frozen=True, kw_only=True):
     def _denied(self, need: Need, where: str = "") -> PermissionDenied:
         if self.run is not None and not self.run.limit(need).holds(self.run.namespace):
             return PermissionDenied(f"this needs permission {need.permission}, which a deploy from git never has")
-        roles = f"{self.role} (of the API key)" if self.keys and self.role else ", ".join(self.grants[-1].roles)
+        roles = (
+            f"{self.role} (of the API key)"
+            if self.keys and self.role
+            else ", ".join(filter(None, self.grants[-1].roles))
+        )
+        roles = roles or " and ".join(sorted({f"{each.access.role} in a tenant" for each in self.grants[-1].tenants}))
         return PermissionDenied(
             f"this needs permission {' '.join((need.permission, where)).strip()}, which role {need.access.role} has;"
             f" {self.username} has {f'role {roles}' if roles else 'no role there'}"

@@ -1,6 +1,11 @@
-"""The rate limits: per IP address and minute, and per user or API key and hour."""
+"""The rate limits: per IP address and minute, and per user or API key and hour.
+
+Reads, writes and new WebSockets have budgets of their own, so that watching a cluster never blocks a rollback.
+"""
 
 from __future__ import annotations
+
+from typing import Literal
 
 from api.auth.identity import Identity
 from api.deps import Settings
@@ -11,6 +16,10 @@ MINUTE_S = 60.0
 HOUR_S = 3600.0
 KEY_BUDGETS_PER_USER = 10
 """All API keys of a user together get this many budgets, so that making keys is no way around the limit."""
+FREE_READER = "hivemind-client"
+"""The User-Agent of the command line and of the Python client, whose reads count for no hourly limit. The dashboard
+reads through a WebSocket, which is free as well."""
+Use = Literal["reads", "writes", "WebSockets"]
 
 
 def _make_window(limit: int | None, window_s: float) -> SlidingWindow | None:
@@ -27,24 +36,25 @@ class RateLimits:
         self._per_key = _make_window(per_hour, HOUR_S)
         self._per_key_owner = _make_window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
 
-    def charge_address(self, address: str, now_s: float, *, cost: int = 1) -> Budget | None:
-        return None if self._per_ip is None else self._per_ip.spend(address, now_s, cost=cost)
+    def charge_address(self, address: str, use: Use, now_s: float, *, cost: int = 1) -> Budget | None:
+        return None if self._per_ip is None else self._per_ip.spend(f"{use} {address}", now_s, cost=cost)
 
-    def charge_identity(self, identity: Identity, now_s: float, *, cost: int = 1) -> Budget | None:
+    def charge_identity(self, identity: Identity, use: Use, now_s: float, *, cost: int = 1) -> Budget | None:
         """Count a request against the budget of its API key or, without one, against the budget of its user."""
         if self._per_user is None or self._per_key is None or self._per_key_owner is None:
             return None
         if identity.run is not None:
             return None  # Pushes must not use up the budget of the stack's owner.
+        user = f"{use} {identity.user_id}"
         if identity.key_id is None:
-            return self._per_user.spend(identity.user_id, now_s, cost=cost)
-        shared = self._per_key_owner.spend(identity.user_id, now_s, cost=cost)
+            return self._per_user.spend(user, now_s, cost=cost)
+        shared = self._per_key_owner.spend(user, now_s, cost=cost)
         if not shared.allowed:
             return shared
-        own = self._per_key.spend(identity.key_id, now_s, cost=cost)
+        own = self._per_key.spend(f"{use} {identity.key_id}", now_s, cost=cost)
         if not own.allowed:
             # A key that keeps trying must not use up the budget of the other keys.
-            self._per_key_owner.refund(identity.user_id, cost)
+            self._per_key_owner.refund(user, cost)
         return pick_tighter(own, shared)
 
 
@@ -64,7 +74,9 @@ def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
     }
 
 
-def enforce(budget: Budget | None) -> None:
+def enforce(budget: Budget | None, use: Use, whose: Literal["address", "user or API key"]) -> None:
     """Raise RateLimited where the budget is spent."""
     if budget is not None and not budget.allowed:
-        raise RateLimited(budget.retry_after_s)
+        period = "a minute" if whose == "address" else "an hour"
+        why = f"Each {whose} has {budget.limit} {use} {period}; the node's setting rate_limit changes that."
+        raise RateLimited(budget.retry_after_s, why)

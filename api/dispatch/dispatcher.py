@@ -16,7 +16,7 @@ from api.admission.pipeline_runs import authorise_request
 from api.auth.access import SEE_ENV, Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
-from api.auth.rate_limits import enforce, make_limit_headers, pick_tighter
+from api.auth.rate_limits import FREE_READER, Use, enforce, make_limit_headers, pick_tighter
 from api.auth.reach import EVERYWHERE, Reach
 from api.auth.revocable import RevocableBody, RevocablePieces
 from api.dispatch.call import Call, Services
@@ -59,10 +59,10 @@ class Dispatcher(Struct, frozen=True):
 
     services: Services
 
-    def admit(self, caller: Caller, *, cost: int = 1) -> None:
+    def admit(self, caller: Caller, use: Use, *, cost: int = 1) -> None:
         """Count a request against the address's rate limit, before any other check. Raises RateLimited."""
-        caller.budget = self.services.limits.charge_address(caller.address, self.services.deps.now_s(), cost=cost)
-        enforce(caller.budget)
+        caller.budget = self.services.limits.charge_address(caller.address, use, self.services.deps.now_s(), cost=cost)
+        enforce(caller.budget, use, "address")
 
     def require_fit(self) -> None:
         """Raise Unavailable while this node must not answer from its replica."""
@@ -70,11 +70,11 @@ class Dispatcher(Struct, frozen=True):
         if reason is not None:
             raise Unavailable(reason)
 
-    def charge(self, caller: Caller, identity: Identity, *, cost: int = 1) -> None:
+    def charge(self, caller: Caller, identity: Identity, use: Use, *, cost: int = 1) -> None:
         """Count a request against the rate limit of its user or API key. Raises RateLimited."""
-        budget = self.services.limits.charge_identity(identity, self.services.deps.now_s(), cost=cost)
+        budget = self.services.limits.charge_identity(identity, use, self.services.deps.now_s(), cost=cost)
         caller.budget = pick_tighter(caller.budget, budget)
-        enforce(budget)
+        enforce(budget, use, "user or API key")
 
     async def dispatch(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
@@ -107,7 +107,9 @@ class Dispatcher(Struct, frozen=True):
             identity = await self.services.authenticator.identify(authorization, address)
             authorise_request(identity, route.name)
             if route.counted:
-                self.charge(caller, identity, cost=0 if route.probe or free else 1)
+                is_watching = route.reads and request.headers.get("user-agent") == FREE_READER
+                cost = 0 if route.probe or free or is_watching else 1
+                self.charge(caller, identity, "reads" if route.reads else "writes", cost=cost)
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
             still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
             path, reach = await self._authorise(names, route, still_allowed, path=path, target=target, address=address)

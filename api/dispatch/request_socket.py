@@ -193,7 +193,7 @@ class Conversation:
             raise InvalidRequest(f"{route.name} needs a connection of its own")
         caller = Caller(self._address)
         if not route.reads:
-            self._dispatcher.admit(caller)
+            self._dispatcher.admit(caller, "writes")
         request = self._request(message, parts.path, parts.query)
         path = {name: unquote(value) for name, value in variables.items()}
         return await self._dispatcher.dispatch(request, caller, route, path, free=route.reads)

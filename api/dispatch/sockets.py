@@ -103,7 +103,7 @@ async def serve_socket(
     else:
         identity = await services.authenticator.identify(authorization, address)
     authorise_request(identity, route.name)
-    dispatcher.charge(caller, identity)
+    dispatcher.charge(caller, identity, "WebSockets")
     # The audit log gets the path without the query, which may contain the token.
     target = websocket.path.removeprefix("/api")
     names = Names(identity, route.need, query.text(NAMESPACE.name))

@@ -141,9 +141,10 @@ class HeadTooLarge(ApiError):
 class RateLimited(ApiError):
     status, code = 429, "rate_limit_exceeded"
 
-    def __init__(self, retry_after_s: float) -> None:
+    def __init__(self, retry_after_s: float, why: str = "") -> None:
         seconds = max(1, math.ceil(retry_after_s))
-        super().__init__(f"Rate limit exceeded. Try again in {seconds} seconds.", headers={"Retry-After": str(seconds)})
+        message = f"Rate limit exceeded. Try again in {seconds} seconds. {why}".rstrip()
+        super().__init__(message, headers={"Retry-After": str(seconds)})
 
 
 class LockedOut(RateLimited):

@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 
 from api.auth import api_keys, grants, tokens
 from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
+from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.cors import format_origin
@@ -254,7 +255,10 @@ async def create_key(call: Call) -> Response:
     body, identity = await call.decode_body(KeyBody), call.identity
     if len(identity.keys) >= MAX_GENERATIONS:
         raise PermissionDenied(f"this API key ends a chain of {MAX_GENERATIONS} keys that created each other: log in")
-    role, is_bound = body.role or identity.role, call.state.feature_level >= BOUND_CREDENTIALS
+    role, is_bound = (
+        body.role or identity.role or _find_role_of_groups(identity),
+        call.state.feature_level >= BOUND_CREDENTIALS,
+    )
     key_id, shown, secret_hash = api_keys.mint(repeatable_seed(call, "api-key"))
     key = ApiKey(
         id=key_id,
@@ -279,6 +283,12 @@ async def create_key(call: Call) -> Response:
     if created.parent_id:
         message += ", and ends with the key that created it at the latest"
     return Response(KeyAnswer(**same, key=shown, message=message), status=201)
+
+
+def _find_role_of_groups(identity: Identity) -> str:
+    """Return the role for a key of a user without a role of their own: the highest of their groups' roles, or ""."""
+    grant = identity.grants[-1]
+    return grant.access.role if grant.access >= Access.VIEW else next(filter(None, grant.roles), "")
 
 
 def _find_tenant_roles(call: Call) -> dict[str, str]:

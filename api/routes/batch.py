@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from api.auth.access import Access
-from api.auth.rate_limits import enforce
+from api.auth.rate_limits import Use, enforce
 from api.dispatch.batch import Operation, Result, run, run_atomically
 from api.dispatch.call import Call
 from api.http.responses import Response
@@ -33,7 +33,10 @@ async def batch(call: Call) -> Response:
     """Perform several operations. With `atomic`, which allows only changes, all of them succeed or none is done."""
     body = await call.decode_body(BatchBody)
     limits = call.services.limits
-    enforce(limits.charge_identity(call.identity, call.now_s, cost=len(body.operations)))
+    reads = sum(each.method == "GET" for each in body.operations)
+    costs: dict[Use, int] = {"reads": reads, "writes": len(body.operations) - reads}
+    for use, cost in costs.items():
+        enforce(limits.charge_identity(call.identity, use, call.now_s, cost=cost), use, "user or API key")
     results = await (run_atomically if body.atomic else run)(call, body.operations)
     return Response(BatchAnswer(results))
 

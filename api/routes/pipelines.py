@@ -6,11 +6,13 @@ import hashlib
 import hmac
 import secrets
 from typing import Annotated
+from urllib.parse import urlsplit
 
 import trio
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
-from api.auth.access import SEE_ENV, Access
+from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
@@ -19,7 +21,7 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
-from api.resources.noun import Noun
+from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation, previews
@@ -139,13 +141,23 @@ class PipelineLogAnswer(Struct, frozen=True):
     attempt: int
 
 
+def _describe(context: ReadContext, key: str) -> PipelineDetail:
+    """Viewers get only the server of `webhook_url`, because its path or its query often is a token."""
+    row = context.state.pipelines[key]
+    detail = pipeline_detail(row, context.last_pipeline_runs.get(key))
+    if not detail.webhook_url or context.identity.reach(Need(Access.OPERATE, "apps:update")).holds(row.namespace):
+        return detail
+    parts = urlsplit(detail.webhook_url)
+    return replace(detail, webhook_url=f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/…")
+
+
 PIPELINE = Noun(
     name="Pipeline",
     plural="pipelines",
     permission="apps:read",
     table="pipelines",
     item=lambda context, key: pipeline_item(context.state.pipelines[key], context.last_pipeline_runs.get(key)),
-    detail=lambda context, key: pipeline_detail(context.state.pipelines[key], context.last_pipeline_runs.get(key)),
+    detail=_describe,
     listing=Listing("pipelines", PipelineItem),
     type=PipelineDetail,
     as_json=frozenset({"steps", *(name for name in PipelineSpec.__struct_fields__ if name.endswith("_config"))}),

@@ -98,7 +98,7 @@ async def start_sign_on(call: Call) -> Response:
     provider = _find_provider(call, body.provider)
     metadata = await call.services.get_shared(Providers).discover(provider)
     flow = flows.begin(provider, terminal_port=body.terminal_port, now_s=call.now_s)
-    url = flows.format_authorization_url(metadata.authorization_endpoint, provider, flow)
+    url = flows.format_authorization_url(metadata.authorization_endpoint, provider, flow, metadata.scopes_supported)
     return Response(SignOnFlow(authorization_url=url, state=flow.state, flow=flows.seal(flow, call.deps.token_key())))
 
 
@@ -170,6 +170,8 @@ async def _admit(call: Call, provider: LoginProvider, flow: flows.Flow, claims: 
     account = find_account(call.state, provider.issuer, claims["sub"])
     if account is None or account.is_suspended:
         shown = ", ".join(repr(group[:100]) for group in sorted(groups)[:_GROUPS_SHOWN]) or "nothing"
+        if provider.groups_claim == "email" and claims.get("email") and not groups:
+            shown = "an address that the provider has not marked as verified"
         raise PermissionDenied(
             f"no mapping of provider {provider.name} admits you; your claim {provider.groups_claim!r} has {shown}"
             + (" and more" if len(groups) > _GROUPS_SHOWN else "")

@@ -113,7 +113,9 @@ async def _hash_password(call: Call, username: str, password: str) -> str:
 
 
 async def make_user(call: Call, username: str, password: str, *, role: str, tenant: str = "") -> User:
-    """The row of a new user. Raises InvalidRequest if the password is weak."""
+    """The row of a new user. Raises InvalidRequest if the password is weak, or the name is of a provider's form."""
+    if "@" in username and (provider := username.rpartition("@")[2].lower()) in call.state.login_providers:
+        raise InvalidRequest(f"username: expected another ending: @{provider} is for the users of that login provider")
     return User(
         id=username,
         username=username,

@@ -79,8 +79,8 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
     identity.require_enrolled()
     # A push sends several requests for each layer, so that only the last one, with the manifest, counts.
     cost = int(request.method == "PUT" and "/manifests/" in request.path)
-    dispatcher.admit(caller, cost=cost)
-    dispatcher.charge(caller, identity, cost=cost)
+    dispatcher.admit(caller, "writes", cost=cost)
+    dispatcher.charge(caller, identity, "writes", cost=cost)
     return await registry(
         request, _make_caller(identity, caller.address, request, dispatcher.services.deps.replica.state)
     )

@@ -21,6 +21,7 @@ _SCOPE = re.compile(r"[!#-\[\]-~]+")
 """RFC 6749, section 3.3."""
 _SHORTEST_LIFETIME_S, _LONGEST_LIFETIME_S = 60, 3650 * 86400
 Text = Annotated[str, Meta(min_length=1, max_length=1000)]
+DEFAULT_SCOPES = ("profile", "email", "groups")
 
 
 def find_endpoint_problems(name: str, url: str) -> Iterator[tuple[str, str]]:
@@ -66,7 +67,7 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     client_id: Text
     secret: Annotated[str, Meta(max_length=256)] = ""
     dashboard_url: Annotated[str, Meta(max_length=2048)]
-    scopes: Annotated[tuple[Text, ...], Meta(max_length=100)] = ("profile", "email", "groups")
+    scopes: Annotated[tuple[Text, ...], Meta(max_length=100)] = DEFAULT_SCOPES
     username_claim: Text = "preferred_username"
     groups_claim: Text = "groups"
     mappings: Annotated[list[GroupMapping], Meta(max_length=1000)] = field(default_factory=list)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import smtplib
-import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from email.message import EmailMessage
@@ -12,6 +11,7 @@ from email.message import EmailMessage
 from msgspec import Struct
 
 from consensus.model.alert_receiver import EmailTarget
+from runtime.outgoing_tls import make_client_context
 
 TIMEOUT_S = 15.0
 _LOGGED_IN, _GO_ON = 235, 334
@@ -35,7 +35,7 @@ def submit(
     """
     server: smtplib.SMTP
     if target.tls == "tls":
-        server = smtplib.SMTP_SSL(timeout=TIMEOUT_S, context=ssl.create_default_context())
+        server = smtplib.SMTP_SSL(timeout=TIMEOUT_S, context=make_client_context())
     else:
         server = smtplib.SMTP(timeout=TIMEOUT_S)
     # The name that certificates are checked against; `connect` does not set it.
@@ -43,7 +43,7 @@ def submit(
     with closing(server):
         _connect(server, addresses, target.port)
         if target.tls == "starttls":
-            server.starttls(context=ssl.create_default_context())
+            server.starttls(context=make_client_context())
         if isinstance(login, TokenLogin):
             _log_in_with_token(server, login)
         elif login is not None:

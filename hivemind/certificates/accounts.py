@@ -25,6 +25,7 @@ from hivemind.certificates import pem
 from hivemind.certificates.acme import ACCOUNT_ERRORS, AcmeClient, AcmeError, ExternalAccount
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.peer.ca import ClusterCA, dump_key
+from runtime.outgoing_tls import make_client_context
 
 log = structlog.get_logger()
 
@@ -170,7 +171,7 @@ def _context(authorities: str) -> ssl.SSLContext:
     Raises:
         pem.Unusable, ssl.SSLError: `authorities` are not certificates.
     """
-    context = ssl.create_default_context()
+    context = make_client_context()
     for one in pem.certificates_in(authorities) if authorities else ():
         context.load_verify_locations(cadata=one.public_bytes(serialization.Encoding.DER))
     return context

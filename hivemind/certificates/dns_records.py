@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import ssl
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Protocol
@@ -20,6 +19,7 @@ from hivemind.certificates.acme import AcmeAway
 from hivemind.certificates.dns_lookups import DnsLookups, name_record
 from hivemind.exports.delivery import TargetAway
 from hivemind.exports.http_target import authorization
+from runtime.outgoing_tls import make_client_context
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 log = structlog.get_logger()
@@ -74,7 +74,7 @@ class DnsHook:
         try:
             headers = {} if self._login is None else {"Authorization": authorization(self._login)}
             # In a thread, because it takes 20 ms.
-            context = await trio.to_thread.run_sync(ssl.create_default_context)
+            context = await trio.to_thread.run_sync(make_client_context)
             async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=context) as client:
                 answer = await client.post(url, json=body, headers=headers)
         except (*REQUEST_ERRORS, TargetAway) as error:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import re
-import ssl
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 
@@ -12,6 +11,7 @@ import httpx2
 import trio
 
 from hivemind.exports.delivery import TargetAway
+from runtime.outgoing_tls import make_client_context
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 TIMEOUT = httpx2.Timeout(60.0, connect=10.0)
@@ -35,7 +35,7 @@ class HttpTarget:
     async def __aenter__(self) -> HttpTarget:
         # Unlike httpx2's own context, this one follows SSL_CERT_FILE and the machine's certificates. To read them takes
         # 40 ms.
-        context = await trio.to_thread.run_sync(ssl.create_default_context)
+        context = await trio.to_thread.run_sync(make_client_context)
         self._client = httpx2.AsyncClient(timeout=TIMEOUT, trust_env=False, verify=context)
         return self
 

@@ -20,6 +20,7 @@ import trio
 from hivemind.exports import log_formats
 from hivemind.exports.delivery import Refused, TargetAway
 from hivemind.exports.log_lines import LogPart
+from runtime.outgoing_tls import make_client_context
 
 PORT = 514
 TLS_PORT = 6514
@@ -58,7 +59,7 @@ class Syslog:
         if self._connection is not None and self._connection.is_closed():
             await self.aclose()
         if self._connection is None:
-            context = await trio.to_thread.run_sync(ssl.create_default_context) if self._kind == "tls" else None
+            context = await trio.to_thread.run_sync(make_client_context) if self._kind == "tls" else None
             with trio.fail_after(TIMEOUT_S):
                 tcp = await trio.open_tcp_stream(self._host, self._port)
             self._connection = _Connection(tcp, context, self._host)

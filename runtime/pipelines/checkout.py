@@ -29,10 +29,11 @@ from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.urls import without_login
 from runtime import oom_scores
+from runtime.outgoing_tls import find_git_ca
 from runtime.pipelines import git_urls, lfs
 from runtime.pipelines.deploy_keys import DeployKey, Unreachable, explain_ssh
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
-from runtime.request_errors import REQUEST_ERRORS
+from runtime.request_errors import REQUEST_ERRORS, describe_error
 from runtime.user_urls import Address, UserUrls
 
 TIMEOUT_S = 600.0
@@ -248,7 +249,7 @@ class Repository:
         check_url(link.href, schemes)
         if link.header is None and find_server(link.href) == find_server(self._url):
             link = lfs.Link(link.href, _encode_login(self._login, self._url))
-        async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=os.environ.get("GIT_SSL_CAINFO")) as client:
+        async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=find_git_ca()) as client:
             try:
                 await lfs.LfsServer(client, link, schemes).download(pointers, folder)
             except lfs.LoginNeeded:
@@ -365,14 +366,14 @@ class Repository:
         asked = "/info/refs?service=git-upload-pack"
         try:
             async with (
-                self._urls.client(timeout_s=LOOK_TIMEOUT_S, follow_redirects=True) as client,
+                self._urls.client(timeout_s=LOOK_TIMEOUT_S, follow_redirects=True, ca_file=find_git_ca()) as client,
                 client.stream(
                     "GET", self._url.rstrip("/") + asked, headers=_encode_login(self._login, self._url)
                 ) as answer,
             ):
                 found = answer.url
         except REQUEST_ERRORS as error:
-            raise CheckoutFailed(f"{self._url}: {error}") from error
+            raise CheckoutFailed(f"{self._url}: {describe_error(error)}") from error
         if self._login and not git_urls.keeps_server(self._url, str(found)):
             raise CheckoutFailed(
                 f"the repository has moved to {found.netloc.decode()}: the login is only for the server in the URL"

@@ -12,6 +12,7 @@ import httpx2
 import msgspec
 from msgspec import Struct
 
+from runtime.outgoing_tls import find_git_ca
 from runtime.pipelines.git_urls import keeps_server
 from runtime.pipelines.notice import Notice
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
@@ -52,7 +53,8 @@ class Poster:
     async def post(self, notice: Notice) -> None:
         """Send `notice`. The status of a commit follows a repository that was renamed. Raises NotTaken."""
         try:
-            async with self._urls.client(timeout_s=TIMEOUT_S) as client:
+            ca_file = find_git_ca() if notice.server_type else None
+            async with self._urls.client(timeout_s=TIMEOUT_S, ca_file=ca_file) as client:
                 answer = await _send(client, notice, "POST", notice.url)
                 if notice.server_type == "gitlab" and answer.status_code == 405:
                     answer = await _post_by_project_id(client, notice) or answer

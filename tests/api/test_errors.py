@@ -120,13 +120,15 @@ async def test_the_rate_limit_of_an_address_behaves_as_in_the_api_reference(make
     world = make_world(requests_per_ip_per_minute=5)
     await world.found()
     client = make_client(world, await world.login())
-    for left in (3, 2, 1, 0):
+    for left in (4, 3, 2, 1, 0):
         status, _, headers = await client.request("GET", "/apps")
         assert (status, headers["X-RateLimit-Limit"], headers["X-RateLimit-Remaining"]) == (200, "5", str(left))
     status, body, headers = await client.request("GET", "/apps")
     assert (status, body["error"]["code"]) == (429, "rate_limit_exceeded")
     wait_s = int(headers["Retry-After"])
-    assert body["error"]["message"] == f"Rate limit exceeded. Try again in {wait_s} seconds."
+    assert body["error"]["message"].startswith(
+        f"Rate limit exceeded. Try again in {wait_s} seconds. Each address has 5"
+    )
     assert int(headers["X-RateLimit-Reset"]) > world.clock.now_s
     world.clock.now_s += wait_s
     assert (await client.send("GET", "/apps"))[0] == 200

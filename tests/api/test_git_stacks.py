@@ -213,3 +213,11 @@ def test_given_paths_win_and_the_root_filters_nothing() -> None:
     settings = {"repository_url": URL, "stack_config": {"path": "a"}, "trigger_config": {"paths": ["b"]}}
     assert msgspec.convert(settings, PipelineSpec).triggers.paths == ["b"]
     assert not PipelineSpec(repository_url=URL, stack_config=PipelineStack(path=".")).triggers.paths
+
+
+async def test_viewers_do_not_see_the_token_in_the_url_of_a_webhook(admin: Any, world: Any) -> None:
+    url = "https://chat.example.com/hooks/t0ken"
+    await admin.send("POST", "/cicd/pipelines", {"name": "web", "repository_url": URL, "webhook_url": url})
+    viewer = Client(world, await world.login("vera"))
+    shown = [(await each.get("/cicd/pipelines/web"))["webhook_url"] for each in (admin, viewer)]
+    assert shown == [url, "https://chat.example.com/…"]

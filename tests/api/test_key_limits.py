@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from api.auth.rate_limits import KEY_BUDGETS_PER_USER
+from hivemind.client.plain import PlainClient
 from tests.api.conftest import World
 
 LIMIT = 14
@@ -28,7 +29,7 @@ async def count_answered(client, headers: dict[str, str], requests: int) -> int:
 async def test_a_key_that_keeps_trying_locks_out_neither_its_owner_nor_other_keys() -> None:
     client, owner, (ci, other) = await make_keys(2)
     assert await count_answered(client, ci, LIMIT * (KEY_BUDGETS_PER_USER + 1)) == LIMIT
-    assert await count_answered(client, owner, LIMIT) == LIMIT - 2
+    assert await count_answered(client, owner, LIMIT) == LIMIT
     assert await count_answered(client, other, LIMIT + 1) == LIMIT
 
 
@@ -44,3 +45,15 @@ async def test_operations_of_a_batch_count_for_its_key() -> None:
     assert (await client.post("/api/batch", json={"operations": operations}, headers=key)).status_code == 200
     assert await count_answered(client, key, 2) == 1
     assert await count_answered(client, owner, 2) == 2
+
+
+async def test_reading_never_uses_up_the_right_to_write() -> None:
+    world = World(requests_per_user_per_hour=LIMIT, requests_per_ip_per_minute=3 * LIMIT)
+    await world.found()
+    client, owner = world.app.test_client(), await world.login()
+    assert await count_answered(client, owner, LIMIT + 1) == LIMIT
+    message = (await (await client.get("/api/apps", headers=owner)).get_json())["error"]["message"]
+    assert f"has {LIMIT} reads an hour; the node's setting rate_limit" in message
+    of_command_line = {**PlainClient("http://127.0.0.1")._headers(), **owner}
+    assert await count_answered(client, of_command_line, 3 * LIMIT) == 2 * LIMIT - 2
+    assert (await client.post("/api/deploy", json={"name": "web", "image": "a"}, headers=owner)).status_code == 201

@@ -267,11 +267,45 @@ async def test_groups_may_be_nested_single_or_a_verified_address(site: Site) -> 
         await site.log_in(**claims)
         assert site.list_places() == ["operators"]
     site.provider.claims["email_verified"] = False
-    assert (await site.finish())[0] == 403
+    status, error = await site.finish()
+    assert (status, "has not marked as verified" in error["message"]) == (403, True)
+
+
+@pytest.mark.parametrize(
+    ("supported", "given", "is_asked"),
+    [(None, {}, True), (["groups"], {}, True), (["email"], {}, False), (["email"], {"scopes": ["groups"]}, True)],
+)
+async def test_the_default_scope_of_groups_is_asked_for_only_where_it_may_exist(site, supported, given, is_asked):
+    site.provider.metadata["scopes_supported"] = supported
+    site.world.clock.now_s += 61
+    await site.change(**given)
+    _, flow = await site.anybody.send("POST", "/auth/sso/start", {"provider": "company"})
+    assert ("groups" in flow["authorization_url"]) is is_asked
+
+
+async def test_a_provider_without_a_signing_key_is_named(site: Site, monkeypatch) -> None:
+    answer = site.provider.answer
+    monkeypatch.setattr(
+        site.provider, "answer", lambda path, *more: (200, {}) if "jwks" in path else answer(path, *more)
+    )
+    await site.expect_refusal("publishes no signing key", status=409)
+
+
+async def test_a_key_gets_the_role_that_its_user_has_by_a_group(site: Site) -> None:
+    ann = await site.log_in(groups=["ops"])
+    status, key = await ann.send("POST", "/auth/api-keys", {"name": "ci"})
+    assert (status, key.get("role")) == (201, "operator"), key
+    assert (await ann.send("GET", "/login-providers"))[1]["message"].endswith("has role operator")
 
 
 async def test_users_are_told_apart_by_their_subjects_alone(site: Site) -> None:
-    await site.admin.send("POST", "/users", {"username": "bob@company", "password": "plough nectar violin"})
+    status, error = await site.admin.send(
+        "POST", "/users", {"username": "bob@company", "password": "plough nectar violin"}
+    )
+    assert (status, "login provider" in error["message"]) == (400, True)
+    # As a released version has allowed it.
+    bob = replace(site.world.fsm.state.users["admin"], id="bob@company", username="bob@company")
+    await site.world.propose(commands.CreateUser(user=bob))
     for subject, name, expected in (
         ("1", "ann", ANN),
         ("2", "ann@example.com", "ann-2@company"),

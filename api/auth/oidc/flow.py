@@ -6,7 +6,7 @@ import base64
 import hashlib
 import hmac
 import secrets
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from urllib.parse import quote, urlencode
 
@@ -16,7 +16,7 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from api.http.errors import AuthenticationFailed
-from consensus.model.login_provider import LoginProvider
+from consensus.model.login_provider import DEFAULT_SCOPES, LoginProvider
 
 LIFETIME_S = 600.0
 
@@ -47,14 +47,21 @@ def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -
     )
 
 
-def format_authorization_url(endpoint: str, provider: LoginProvider, flow: Flow) -> str:
-    """Return the address at which the person logs in. `endpoint` may have a query of its own."""
+def format_authorization_url(
+    endpoint: str, provider: LoginProvider, flow: Flow, supported: Collection[str] | None
+) -> str:
+    """Return the address at which the person logs in. `endpoint` may have a query of its own.
+
+    `supported`: the scopes that the provider lists, if it does. Many refuse `groups`, which is no standard.
+    """
+    lacks_groups = provider.scopes == DEFAULT_SCOPES and supported is not None and "groups" not in supported
+    scopes = [each for each in provider.scopes if each != "groups" or not lacks_groups]
     challenge = base64.urlsafe_b64encode(hashlib.sha256(flow.verifier.encode()).digest()).rstrip(b"=")
     query = {
         "response_type": "code",
         "client_id": provider.client_id,
         "redirect_uri": provider.redirect_url,
-        "scope": " ".join(dict.fromkeys(("openid", *provider.scopes))),
+        "scope": " ".join(dict.fromkeys(("openid", *scopes))),
         "state": flow.state,
         "nonce": flow.nonce,
         "code_challenge": challenge.decode(),

@@ -113,8 +113,8 @@ def read_groups(claims: Claims, name: str) -> frozenset[str]:
         raise AuthenticationFailed(
             "you have more groups than the provider puts in a token: have it send only the groups of this application"
         )
-    # Many providers let people enter any address.
-    if name == "email" and claims.get("email_verified") is not True:
+    # Many providers let people enter any address. Entra says by `xms_edov` that the owner of its domain has checked it.
+    if name == "email" and claims.get("email_verified", claims.get("xms_edov")) is not True:
         return frozenset()
     values = value if isinstance(value, list | Mapping) else [value]
     return frozenset(each for each in values if isinstance(each, str))

@@ -39,6 +39,7 @@ class Metadata(Struct, frozen=True, kw_only=True):
     token_endpoint: str
     jwks_uri: str
     userinfo_endpoint: str | None = None
+    scopes_supported: list[str] | None = None
     token_endpoint_auth_methods_supported: list[str] | None = None
     authorization_response_iss_parameter_supported: bool | None = None
 
@@ -49,7 +50,7 @@ class _Tokens(Struct, frozen=True):
 
 
 class _KeySet(Struct, frozen=True):
-    keys: list[dict[str, Any]]
+    keys: list[dict[str, Any]] = []
 
 
 class _Error(Struct, frozen=True):
@@ -104,6 +105,10 @@ class Providers:
             tokens = await _fetch(http, metadata.token_endpoint, _Tokens, form=form | fields, headers=headers)
             # Never cached: logins are rare, and so a new key holds at once, and a withdrawn one no longer.
             keys = (await _fetch(http, metadata.jwks_uri, _KeySet)).keys
+            if not keys:
+                raise Conflict(
+                    f"the provider publishes no signing key at {metadata.jwks_uri}: choose one for this client"
+                )
             claims = id_token.validate(tokens.id_token, keys, provider, nonce=flow.nonce, now_s=self._deps.now_s())
             names = (provider.username_claim, provider.groups_claim)
             if not metadata.userinfo_endpoint or all(id_token.find_claim(claims, name) is not None for name in names):

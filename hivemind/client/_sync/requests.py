@@ -180,7 +180,9 @@ class SyncRequests(ABC):
         return Attempts(len(self._servers.urls), self._retry_for_s, Random())
 
     def _headers(self) -> dict[str, str]:
-        return {} if self.credentials is None else {"Authorization": self.credentials.header}
+        # By this name, nodes count reads for no hourly limit.
+        headers = {"User-Agent": "hivemind-client"}
+        return headers if self.credentials is None else {**headers, "Authorization": self.credentials.header}
 
     @abstractmethod
     def _send(

@@ -302,6 +302,7 @@ def print_source(source: Mapping[str, Any]) -> None:
         **row,
         "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH],
         "current": "*" if row["current"] else "",
+        "message": (row["message"] or "").partition("\n")[0],
     },
 )
 def history(session: Session, name: str) -> list[dict[str, Any]]:
