@@ -75,7 +75,9 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     tenants = [draft.state.tenants[key] for key in draft.state.find(lookups.TENANTS_BY_USER, user.id)]
     owned = min((tenant.id for tenant in tenants if tenant.owner_id == user.id), default=None)
     if owned is not None:
-        return conflict(f"user {user.username!r} owns tenant {owned!r}: `hivemind tenant update --owner` names another")
+        # Older nodes record the same refusal in the audit log, without the advice.
+        advice = ": `hivemind tenant update --owner` names another" if draft.state.feature_level >= 5 else ""
+        return conflict(f"user {user.username!r} owns tenant {owned!r}{advice}")
     for tenant in tenants:
         draft.put_tenant(replace(tenant, members={i: role for i, role in tenant.members.items() if i != user.id}))
     draft.delete(User, user.id)

@@ -26,7 +26,7 @@ async def test_health_checks_and_metrics_do_not_count_against_the_rate_limit() -
     client, admin = world.app.test_client(), await world.login()
     for _ in range(10):
         answer = await client.get("/api/health")
-        assert (answer.status_code, answer.headers["X-RateLimit-Remaining"]) == (200, "2")
+        assert (answer.status_code, answer.headers["X-RateLimit-Remaining"]) == (200, "3")
         assert (await client.get("/api/metrics", headers=admin)).status_code == 200
         assert (await client.get("/api/containers/web.1/metrics", headers=admin)).status_code == 404
     assert (await client.get("/api/apps", headers=admin)).status_code == 200

@@ -195,7 +195,8 @@ async def test_the_status_of_the_commit_links_to_the_preview(shop):
     body = json.loads(commit_status(pipeline, replace(run, status=PipelineRunStatus.SUCCESS), A, target, "token").body)
     assert (body["context"], body["target_url"]) == ("hivemind/shop/preview", "https://shop-pr-7.preview.example.com")
     # Without `ref`, GitLab adds the status to the pipeline that the merge request has.
-    assert "ref" not in json.loads(commit_status(pipeline, run, A, replace(target, type="gitlab"), "token").body)
+    ended, target = replace(run, status=PipelineRunStatus.FAILED), CommitStatus(type="gitlab")
+    assert "ref" not in json.loads(commit_status(pipeline, ended, A, target, "token").body)
 
 
 async def test_the_domains_and_volumes_of_production_are_replaced(shop):

@@ -90,7 +90,7 @@ async def test_reads_count_for_no_rate_limit_and_changes_do(make_world: Any) -> 
         for _ in range(4):
             await ask(socket, id=1, method="POST", path="/restart", body={"name": "none"})
             statuses.append((await socket.receive_json())["status"])
-        assert statuses == [404, 404, 429, 429]
+        assert statuses == [404, 404, 404, 429]
 
 
 async def test_too_many_requests_at_a_time_are_refused(world: Any) -> None:

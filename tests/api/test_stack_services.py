@@ -52,9 +52,10 @@ def test_an_empty_entrypoint_replaces_that_of_the_image(service: dict[str, Any],
             "deploy.rollback_config: ignored: a rollback proceeds as an update does",
         ),
         (
-            {"networks": {"lan": {"mac_address": "02:42:ac:11:65:43", "priority": 1}}},
+            {"networks": {"lan": {"mac_address": "02:42:ac:11:65:43"}}},
             "networks.lan: ignored: the cluster chooses the address: use the name of the service",
         ),
+        ({"networks": {"lan": {"priority": 1}}}, "networks.lan.priority: ignored: a container has one interface"),
     ],
 )
 def test_ignored_keys_of_services_are_named(service: dict[str, Any], expected: str) -> None:
@@ -73,7 +74,11 @@ def test_networks_with_a_driver_of_their_own_are_named() -> None:
     }
     notes = deployed({"networks": networks}, networks=list(networks)).notes
     assert list(map(str, notes)) == [
-        "networks.lan.driver: ignored: containers have addresses of the cluster, not of the nodes' network"
+        "networks.lan.driver: ignored: containers have addresses of the cluster, not of the nodes' network",
+        *(
+            f"networks.lan.{key}: ignored: all networks share the addresses and settings of the cluster's overlay"
+            for key in ("driver_opts", "ipam")
+        ),
     ]
 
 

@@ -33,6 +33,10 @@ NOT_COMPARED = {
         "the deploy names it as ignored",
     ),
     **dict.fromkeys(
+        [f"networks.{name}" for name in ("interface_name", "driver_opts", "priority", "gw_priority")],
+        "the deploy names it as ignored",
+    ),
+    **dict.fromkeys(
         [
             f"{hook}.{name}"
             for hook in ("post_start", "pre_stop")

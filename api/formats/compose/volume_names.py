@@ -20,7 +20,7 @@ from consensus.model.volume import Volume
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_key
 from consensus.store.state import State
-from consensus.store.tables import list_keys
+from consensus.store.tables import list_labelled
 
 NAME_LABEL = "hivemind.compose-name"
 
@@ -33,24 +33,18 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
     named = {key: replace(each, name=each.name or f"{stack}_{key}") for key, each in own_volumes.items()}
     if not named:
         return project, []
-    present = {short(key): state.volumes[key] for key in sorted(list_keys(state, "volumes", stack))}
-    present = {name: volume for name, volume in present.items() if volume.cloned_from is None}
-    labelled = {volume.labels[NAME_LABEL]: name for name, volume in present.items() if NAME_LABEL in volume.labels}
-    keys, notes = dict[str, str](), []
+    labelled, keys, notes = dict[str, str](), dict[str, str](), []
     for key, declared in named.items():
         name, own = str(declared.name), key.lower()
         if name not in labelled:
-            earlier = (own, name.removeprefix(f"{stack}_").lower() if name.startswith(f"{stack}_") else own)
-            found = next((each for each in earlier if each in present and NAME_LABEL not in present[each].labels), None)
-            renamed = _list_renamed(state, project, stack, key, present) if own_volumes[key].name else iter(())
+            found = _find_known(state, stack, name, own)
+            renamed = _list_renamed(state, project, stack, key) if own_volumes[key].name else iter(())
             if found is None and (found := next(renamed, None)):
-                notes.append(
-                    Note(f"volumes.{key}", f"is volume {found}, which its services have mounted there until now")
-                )
-            is_taken = own in present or own in labelled.values()
+                text = f"is volume {found}, which its services have mounted there until now"
+                notes.append(Note(f"volumes.{key}", text))
+            is_taken = _find_volume(state, stack, own) is not None or own in labelled.values()
             labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
-            mounted = next(_list_mounted(state, project, stack, key), None)
-            if found is None and mounted is not None:
+            if found is None and (mounted := next(_list_mounted(state, project, stack, key), None)):
                 service, old = mounted
                 text = f"is the new, empty volume {labelled[name]}; volume {old}, which {service} has there now, stays"
                 notes.append(Note(f"volumes.{key}", text))
@@ -72,13 +66,31 @@ def _is_alias(declared: ComposeVolume, key: str, stack: str) -> bool:
     return str(declared.name).lower() == f"{stack}_{key}"
 
 
-def _list_renamed(
-    state: State, project: ComposeProject, stack: str, key: str, present: Mapping[str, Volume]
-) -> Iterator[str]:
+def _find_volume(state: State, stack: str, name: str) -> Volume | None:
+    return state.volumes.get(find_key(map_namespaces(state, "volumes"), stack, name) or "")
+
+
+def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
+    """Return the volume with the label `name`, or else the one without a label that `key` or `name` means.
+
+    A copy of a volume has the label of its original, which does not count.
+    """
+    for volume in list_labelled(state, "volumes", stack, NAME_LABEL, name):
+        if volume.cloned_from is None:
+            return short(volume.name)
+    for each in (key, *([name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else ())):
+        found = _find_volume(state, stack, each)
+        if found is not None and (NAME_LABEL not in found.labels or found.cloned_from is not None):
+            return each
+    return None
+
+
+def _list_renamed(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:
     """Yield the volumes without a label that the file has lost, and that apps mount in the place of `key`."""
     declared = set(map(str.lower, project.volumes))
     for _, name in _list_mounted(state, project, stack, key):
-        labels = present[name].labels if name in present else {}
+        volume = _find_volume(state, stack, name)
+        labels = {} if volume is None or volume.cloned_from is not None else volume.labels
         if name not in declared and NAME_LABEL not in labels and labels.get(LABEL) == stack:
             yield name
 

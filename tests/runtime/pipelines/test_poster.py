@@ -32,7 +32,7 @@ class Server:
         self.requests: list[httpx2.Request] = []
 
     @asynccontextmanager
-    async def client(self, *, timeout_s: float) -> AsyncIterator[httpx2.AsyncClient]:
+    async def client(self, *, timeout_s: float, ca_file: str | None) -> AsyncIterator[httpx2.AsyncClient]:
         def handle(request: httpx2.Request) -> httpx2.Response:
             self.requests.append(request)
             return self._answer(request)
