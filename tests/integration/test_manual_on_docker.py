@@ -96,7 +96,10 @@ GIVEN = {
         hivemind run -d --name db nginx
         hivemind run --name web --label tier=web nginx
     """,
-    "compose": "mkdir -p shop; cp compose.yaml shop",
+    "compose": """
+        mkdir -p shop; cp compose.yaml shop
+        sed s/change-me/earlier/ compose.yaml > earlier.yaml; hivemind stack deploy shop -f earlier.yaml
+    """,
     "disk-space": "hivemind run -n wiki --name db -v data:/data nginx",
     "git-stacks": """
         hivemind stack deploy blog --repository https://github.com/user/blog --path deploy

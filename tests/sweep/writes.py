@@ -222,6 +222,11 @@ def _documents(scene: Scene) -> dict[str, Any]:
         "PUT /stacks/{stack_name}": stack,
         "DELETE /stacks/{stack_name}": of_stack,
         **{f"POST /stacks/{{stack_name}}/{verb}": of_stack for verb in ("stop", "start", "restart")},
+        "POST /stacks/{stack_name}/revert": _after(
+            scene,
+            lambda name: ("PUT", f"/stacks/{name}", stack(name).body),
+            lambda name, _: Write({"checkpoint": "0", "failed": ["web"]}, [name]),
+        ),
         "POST /stacks/{stack_name}/compose": compose_file,
         "POST /manifests": manifests,
         "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),

@@ -19,6 +19,7 @@ from tests.hivemind.manual.parsing import commands_in_text
 from tests.hivemind.manual.shell import ROOT, Block, blocks, typed
 from tests.support import forked
 from tests.support.cluster import Cluster, clean_environment
+from tests.support.waiting import wait_until
 
 ASKING = re.compile(r"hivemind (?:user (?:create|password)|tenant add-member|secret create \S+ --host) ")
 ENDLESS = re.compile(
@@ -52,8 +53,7 @@ class Reader:
         self, cluster: Cluster, folder: Path, words: Mapping[str, str], *, untyped: Collection[str] = NOT_TYPED
     ) -> None:
         self._untyped = tuple(untyped)
-        self._cluster, self._home, self._folder = cluster, folder, folder
-        self._words = {**{f"{name}:{tag}": words[name] for name, tag in _TAGS.items() if name in words}, **words}
+        self._cluster, self._home, self._folder, self._words = cluster, folder, folder, words
         inherited = clean_environment()
         program = folder / "bin/hivemind"
         program.parent.mkdir()
@@ -124,6 +124,12 @@ class Reader:
             for row in client.get("/api/security/network-policies").json()["data"]["policies"]:
                 client.delete(f"/api/security/network-policies/{row['name']}").raise_for_status()
 
+            def list_containers() -> list[str]:
+                return [each["id"] for each in client.get("/api/containers").json()["data"]["containers"]]
+
+            # One that still ends would count as the user of the next page's volume of the same name.
+            wait_until(lambda: not list_containers(), _TIMEOUT_S, lambda: f"the end of {list_containers()}")
+
     def _save_files(self, page: Path) -> None:
         for name, text in files(page):
             (self._folder / name).write_text(self._here(text))
@@ -148,7 +154,8 @@ class Reader:
         for node in self._cluster.nodes:
             text = re.sub(rf"\b(?:127|10)\.0\.0\.{node.number}:", f"{node.address}:", text)
             text = re.sub(rf"\bnode-{node.number}\b", node.name, text)
-        for there, here in sorted({**self._words, **self._ids}.items(), reverse=True):
+        tagged = {f"{name}:{tag}": self._words[name] for name, tag in _TAGS.items() if name in self._words}
+        for there, here in sorted({**tagged, **self._words, **self._ids}.items(), reverse=True):
             text = re.sub(rf"(?<![\w/]){re.escape(there)}(?![\w:.])", here.replace("\\", r"\\"), text)
         # The reader types on before each node has opened a new app's ports: see `brief_cli`.
         curl = f"curl -fsS --retry 9 --retry-delay 1 --retry-connrefused -u admin:{self._cluster.admin_password}"
