@@ -94,7 +94,7 @@ async def compare_folders(
             warn(
                 f"{_show(folder.path)} does not exist, so the services that mount it get a directory without its files"
             )
-        elif name not in homes and not folder.read_only and not _has_files(folder):
+        elif name not in homes and not folder.read_only and not (_has_files(folder) or _is_for_user(project, name)):
             warn(f"{_show(folder.path)} has no files, so its volume {name} begins with those that the image has there")
         if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
             continue
