@@ -75,7 +75,8 @@ def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
 
     A copy of a volume has the label of its original, which does not count.
     """
-    for volume in list_labelled(state, "volumes", stack, NAME_LABEL, name):
+    labelled: list[Volume] = list_labelled(state, "volumes", stack, NAME_LABEL, name)
+    for volume in labelled:
         if volume.cloned_from is None:
             return short(volume.name)
     for each in (key, *([name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else ())):
