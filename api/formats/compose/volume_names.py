@@ -79,7 +79,8 @@ def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
     for volume in labelled:
         if volume.cloned_from is None:
             return short(volume.name)
-    for each in (key, *([name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else ())):
+    keys = [key, name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else [key]
+    for each in keys:
         found = _find_volume(state, stack, each)
         if found is not None and (NAME_LABEL not in found.labels or found.cloned_from is not None):
             return each
