@@ -28,12 +28,11 @@ from api.specs.app_updates import update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.views.app import AppDetail, AppItem, app_detail, app_item
-from api.views.stack import LABEL as STACK_LABEL
 from api.views.stack import find_files_secret
 from consensus.commands import CreateDeployment, DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
 from consensus.log.features import ENDING_APPS
 from consensus.model.app import App
-from consensus.model.app_spec import MAX_REPLICAS, AppSpec
+from consensus.model.app_spec import MAX_REPLICAS, STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short

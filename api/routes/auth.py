@@ -255,10 +255,8 @@ async def create_key(call: Call) -> Response:
     body, identity = await call.decode_body(KeyBody), call.identity
     if len(identity.keys) >= MAX_GENERATIONS:
         raise PermissionDenied(f"this API key ends a chain of {MAX_GENERATIONS} keys that created each other: log in")
-    role, is_bound = (
-        body.role or identity.role or _find_role_of_groups(identity),
-        call.state.feature_level >= BOUND_CREDENTIALS,
-    )
+    role = body.role or identity.role or _find_role_of_groups(identity)
+    is_bound = call.state.feature_level >= BOUND_CREDENTIALS
     key_id, shown, secret_hash = api_keys.mint(repeatable_seed(call, "api-key"))
     key = ApiKey(
         id=key_id,

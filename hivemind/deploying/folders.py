@@ -94,7 +94,7 @@ async def compare_folders(
             warn(
                 f"{_show(folder.path)} does not exist, so the services that mount it get a directory without its files"
             )
-        elif name not in homes and not folder.read_only and not (_has_files(folder) or _is_for_user(project, name)):
+        elif name not in homes and not folder.read_only and not _is_worth_copying(project, name):
             warn(f"{_show(folder.path)} has no files, so its volume {name} begins with those that the image has there")
         if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
             continue
@@ -217,7 +217,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
     homes, filled = dict(present), set()
     mounted = {mount["source"] for _, mount in _list_mounts(project)}
     for name, folder in project.folders.items():
-        if name not in mounted or homes.get(name) or not (_has_files(folder) or _is_for_user(project, name)):
+        if name not in mounted or homes.get(name) or not _is_worth_copying(project, name):
             continue
         if name not in present and await _create_volume(client, project, name, folder):
             homes[name] = ALL_NODES
@@ -288,6 +288,10 @@ def _describe_copying(project: Project, name: str, *, on_all_nodes: bool) -> str
 
 def _list_tops(folder: Folder) -> Collection[Path]:
     return [folder.path] if "" in folder.parts else [folder.path / part for part in sorted(folder.parts)]
+
+
+def _is_worth_copying(project: Project, name: str) -> bool:
+    return _has_files(project.folders[name]) or _is_for_user(project, name)
 
 
 def _has_files(folder: Folder) -> bool:

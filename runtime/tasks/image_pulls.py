@@ -231,7 +231,8 @@ class ImagePulls:
         for own in (request.image, name) if is_dropped else (name,):
             with suppress(ImageNotFound):
                 image = await self._pull(replace(request, image=own, policy="never"), None, notify)
-                self._fetched |= {own} & {name}
+                if own == name:
+                    self._fetched.add(name)
                 return image
         if not is_dropped:
             raise failure
