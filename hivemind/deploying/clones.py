@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from consensus.model.pipeline import is_ref
 from consensus.model.urls import without_login
 from hivemind.deploying.build_context import Context, read_context
+from hivemind.terminal.interruptible import run_interruptible
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
 
 _ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")
@@ -144,7 +145,7 @@ def _clone(place: str, source: GitSource, folder: Path) -> tuple[Path, str]:
     click.echo(f"cloning {source.url}", err=True)
     try:
         folder.mkdir()
-        commit = trio.run(check_out)
+        commit = run_interruptible(check_out)
         if not source.keeps_git:
             (folder / ".git").rename(folder.with_name("git"))
     except ExtraFailed as error:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import trio
-
 from hivemind.peer.identity import Identity
+from hivemind.terminal.interruptible import run_interruptible
 from runtime.addresses.keepalived import Keepalived
 from runtime.addresses.remains import find_folder, remove_all
 from runtime.data_mounts.memory_folder import MemoryFolder
@@ -22,7 +21,7 @@ def runs_keepalived(data_dir: Path) -> bool:
 def release_addresses(data_dir: Path) -> None:
     """End the keepalived of a node whose daemon has stopped, so that other nodes take over. Raises OSError."""
     if (folder := _find_folder(data_dir)) is not None:
-        trio.run(remove_all, folder)
+        run_interruptible(remove_all, folder)
 
 
 def _find_folder(data_dir: Path) -> MemoryFolder | None:

@@ -11,12 +11,11 @@ import time
 from importlib.resources import files
 from pathlib import Path
 
-import trio
-
 from hivemind.config import ConfigError, DaemonConfig, default_data_dir, load
 from hivemind.machine.floating import release_addresses
 from hivemind.node import engine_memory
 from hivemind.observability.service_manager import LEAVING
+from hivemind.terminal.interruptible import run_interruptible
 from runtime.engine.docker_api import local_host
 from runtime.network.dns.standby_keeper import end_standby, socket_path
 
@@ -90,7 +89,7 @@ def uninstall() -> None:
     while _property("ActiveState") == "active" and _property("StatusText") == LEAVING:
         time.sleep(_LOOK_PAUSE_S)
     _systemctl("disable", "--now", NAME)
-    trio.run(end_standby, socket_path())
+    run_interruptible(end_standby, socket_path())
     release_addresses(_find_data_dir((UNITS / NAME).read_text()))
     (UNITS / NAME).unlink()
     _systemctl("daemon-reload")

@@ -7,7 +7,6 @@ import time
 from pathlib import Path
 from typing import Any
 
-import trio
 from msgspec import Struct
 
 from api.auth.passwords import Argon2Hasher
@@ -21,6 +20,7 @@ from hivemind.lifecycle.first_steps import StartFromBackup
 from hivemind.lifecycle.founding import Founding, found_cluster
 from hivemind.peer.identity import Identity
 from hivemind.recovery.lacks import Lack, list_lost_with_identity, list_lost_with_nodes, list_unreadable
+from hivemind.terminal.interruptible import run_interruptible
 
 
 class Restoration(Struct, frozen=True, kw_only=True):
@@ -86,7 +86,7 @@ def restore(
     if (data_dir / "identity").exists():
         raise ValueError(f"{data_dir} already has a node: expected an empty directory")
     member_keys = () if key_from is None else Identity.load_copy(key_from).member_keys
-    founding = trio.run(_found, node_id, member_keys)
+    founding = run_interruptible(_found, node_id, member_keys)
     cluster = founding.command.cluster
     admin = founding.command.admin if reset_admin else None
     state = image.state

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.terminal.interruptible import run_interruptible
 from hivemind.terminal.printing import format_cell, get_field, show
 from hivemind.terminal.remarks import print_remark
 from hivemind.terminal.table import escape_controls
@@ -393,6 +394,6 @@ def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], N
                 click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", get_unfiltered(sys.stdout), nl=False)
                 write(rows)
             before = rows
-            trio.run(trio.sleep, _WATCH_S)
+            run_interruptible(trio.sleep, _WATCH_S)
     except KeyboardInterrupt:
         click.echo()

@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 
 import click
 import msgspec
-import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -23,6 +22,7 @@ from hivemind.deploying.from_checkout import confinement
 from hivemind.deploying.from_checkout.formats import deploy_files
 from hivemind.deploying.from_checkout.paths import HOME
 from hivemind.exception_groups import first_error
+from hivemind.terminal.interruptible import run_interruptible
 from hivemind.terminal.remarks import Exit, warn_only_once
 from hivemind.terminal.terminal_text import escape_controls
 from runtime.pipelines.stack_order import REASON, TRY_AGAIN, StackOrder
@@ -51,7 +51,7 @@ class LoopbackConnection(Struct, frozen=True):
             async with Client(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
                 return await work(client)
 
-        return trio.run(with_client)
+        return run_interruptible(with_client)
 
     @property
     def _url(self) -> str:

@@ -191,7 +191,11 @@ class Reader:
             select.select([read], [], [], _OUTPUT_S)
             goes_on = process.poll() is None
             process.send_signal(signal.SIGINT)
-            process.wait(_TIMEOUT_S)
+            try:
+                process.wait(_TIMEOUT_S)
+            finally:
+                process.kill()
+                process.wait()
             return subprocess.CompletedProcess(command, 0 if goes_on else 1, read.read().decode(), "")
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from hivemind.terminal.interruptible import run_interruptible
 from hivemind.terminal.remarks import Exit
 
 
@@ -24,7 +25,6 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     Changes nothing. The exit code is 1 if there is a problem.
     """
     import msgspec
-    import trio
 
     from hivemind.config import ConfigError, load
     from hivemind.machine.examination import examine
@@ -35,7 +35,7 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(Exit.USAGE)
-    found = trio.run(examine, settings)
+    found = run_interruptible(examine, settings)
     if output == "json":
         click.echo(msgspec.json.format(msgspec.json.encode(found)).decode())
     else:

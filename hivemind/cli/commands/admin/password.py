@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from hivemind.terminal.interruptible import run_interruptible
 from hivemind.terminal.remarks import Exit
 
 
@@ -22,14 +23,13 @@ def reset_password(data_dir: Path | None, user: str) -> None:
 
     Run the command on the machine of a node, as the user of its daemon: it must be able to read the data directory.
     """
-    import trio
 
     from hivemind.config import default_data_dir
     from hivemind.credentials import password_reset
     from runtime.peers.errors import PeerError
 
     try:
-        password = trio.run(password_reset.reset, data_dir or default_data_dir(), user)
+        password = run_interruptible(password_reset.reset, data_dir or default_data_dir(), user)
     except PeerError as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(Exit.GENERAL)

@@ -16,6 +16,7 @@ import trio
 from hivemind.cli.connection.session import Session
 from hivemind.client import ServerUnreachable
 from hivemind.client.exec import Ended, ExecSession, TerminalSize, open_exec
+from hivemind.terminal.interruptible import run_interruptible
 
 INPUT_BYTES = 32 * 1024
 KILLED = 128
@@ -33,7 +34,7 @@ def run(
 ) -> int:
     """Return the exit code of the command. `settings` are those of `open_exec`. Raises ClientError."""
     with _open_raw_terminal(terminal):
-        return trio.run(_run, session, container_id, command, interactive, terminal, settings)
+        return run_interruptible(_run, session, container_id, command, interactive, terminal, settings)
 
 
 @contextmanager

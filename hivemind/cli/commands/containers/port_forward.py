@@ -10,6 +10,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
+from hivemind.terminal.interruptible import run_interruptible
 
 if TYPE_CHECKING:
     import trio
@@ -49,13 +50,12 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
     hivemind port-forward web 8080:80 9000     several ports
     hivemind port-forward web :80              any free port
     """
-    import trio
 
     forwarded = [_parse_port(text) for text in ports]
     session.run(lambda client: _check(client, name))
     listening = [address for text in addresses for address in text.split(",")]
     try:
-        trio.run(_forward, session, name, forwarded, listening)
+        run_interruptible(_forward, session, name, forwarded, listening)
     except* KeyboardInterrupt:
         click.echo()
 
