@@ -8,6 +8,7 @@ model/       the rows of the replicated state and the values in them
 queries/     questions about a State that the API, the leader and the nodes must answer alike
 raft/        the replicated log
 replica/     one node's replica: applies entries, takes snapshots, and proposes commands
+rights/      what a person may do: roles, permissions and their namespaces
 store/       the replicated state: immutable tables, their indexes, and the names of their rows
 clock.py     the time by which a daemon decides, also while its machine's clock is wrong
 durable.py   replaces a file so that a crash leaves either the old or the new one

@@ -9,8 +9,6 @@ passwords.py      password hashes; weak_passwords.py: the passwords that are ref
 totp.py           the codes of a second factor
 revocable.py      ends uploads and downloads after a revocation
 lockout.py        slows down attempts to guess passwords
-grants.py         the permissions of roles; reach.py: the namespaces in which a permission applies
-access.py         access levels of the built-in roles
 journal.py        audit records of requests that propose no command: logins, denials, uses of API keys
 rate_limits.py    the rate limits: per IP address and minute, and per user or API key and hour
 """

@@ -10,8 +10,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from api.auth import api_keys, grants, run_tokens, tokens
-from api.auth.access import Access, Need
+from api.auth import api_keys, run_tokens, tokens
 from api.auth.identity import Identity
 from api.auth.journal import Journal
 from api.auth.lockout import Lockout
@@ -22,6 +21,8 @@ from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailab
 from consensus.model.user import User, trace_lineage
 from consensus.queries.provider_users import explain_lapse
 from consensus.queries.second_factors import find_second_factor, must_enrol
+from consensus.rights import grants
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
 REMEMBER_S = 60.0

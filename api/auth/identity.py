@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.access import NAMESPACED, Access, Need
-from api.auth.grants import Grant
-from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from api.http.errors import PermissionDenied
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.origin import Origin
 from consensus.model.user import ApiKey
+from consensus.rights.access import NAMESPACED, Access, Need
+from consensus.rights.grants import Grant
+from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.store.state import State
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.auth import grants
 from api.auth.identity import Identity, RunScope
 from api.auth.run_tokens import RunClaims
 from api.http.errors import AuthenticationFailed
@@ -12,6 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import Role, trace_lineage
 from consensus.queries.provider_users import explain_lapse
+from consensus.rights import grants
 from consensus.store.state import State
 
 TAKE_OVER = "whoever saves the stack's settings again becomes its owner"

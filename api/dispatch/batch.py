@@ -18,8 +18,6 @@ import trio
 from msgspec import UNSET, Struct, UnsetType
 
 from api.admission import image_checks
-from api.auth.access import Access
-from api.auth.reach import EVERYWHERE
 from api.dispatch.call import Call, Propose
 from api.dispatch.dispatcher import authorise, format_target, read_query, take_namespace
 from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
@@ -37,6 +35,8 @@ from consensus.model.expansion import MAX_ANSWER_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Batched, Refusal
+from consensus.rights.access import Access
+from consensus.rights.reach import EVERYWHERE
 from consensus.steps import run_steps
 from consensus.store.state import State
 

@@ -22,7 +22,6 @@ from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity
 from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
-from api.auth.reach import Reach
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.dispatch.background import Background
@@ -49,6 +48,7 @@ from consensus.model.namespace import Reach as OriginReach
 from consensus.model.origin import Guard, Once, Origin
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
+from consensus.rights.reach import Reach
 from consensus.store.state import State
 
 

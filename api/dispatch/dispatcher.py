@@ -13,11 +13,9 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from api.admission.pipeline_runs import authorise_request
-from api.auth.access import SEE_ENV, Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
 from api.auth.rate_limits import FREE_READER, Use, enforce, make_limit_headers, pick_tighter
-from api.auth.reach import EVERYWHERE, Reach
 from api.auth.revocable import RevocableBody, RevocablePieces
 from api.dispatch.call import Call, Services
 from api.http import compression, versions
@@ -35,6 +33,8 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.log.errors import Unavailable
 from consensus.model.namespace import NAME_PATTERN
+from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.reach import EVERYWHERE, Reach
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
 

@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
@@ -18,6 +17,7 @@ from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.commands import AnyCommand
+from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 R = TypeVar("R", bound=Struct)

@@ -9,10 +9,8 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec import Struct
 
 from api.admission.pipeline_runs import authorise_request
-from api.auth.access import Access, Need
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
-from api.auth.reach import Reach
 from api.dispatch.call import Services
 from api.dispatch.dispatcher import Caller, Dispatcher, authorise
 from api.http.hypercorn_fixes.early_answers import SEND_RAW
@@ -20,6 +18,8 @@ from api.http.parameter import NAMESPACE, Parameter
 from api.http.query import Query
 from api.resources.names import Names
 from api.resources.subject import Subject
+from consensus.rights.access import Access, Need
+from consensus.rights.reach import Reach
 
 if TYPE_CHECKING:
     from quart.wrappers import Websocket

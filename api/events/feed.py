@@ -8,7 +8,6 @@ from typing import Any
 import trio
 from msgspec import Struct
 
-from api.auth.reach import Reach
 from api.http.errors import InvalidRequest
 from api.resources.names import Selector
 from consensus.model.event import Event, EventType
@@ -17,6 +16,7 @@ from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
 from consensus.replica.events import Gap
 from consensus.replica.follow import format_event_id, resume_position
 from consensus.replica.state_machine import StateMachine
+from consensus.rights.reach import Reach
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 

@@ -6,12 +6,12 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest
 from api.http.responses import JSON, Raw, encode
 from api.resources.route import Route
+from consensus.rights.access import Access
 
 
 class GraphQLBody(Struct, frozen=True):

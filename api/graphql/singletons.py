@@ -14,7 +14,6 @@ from graphql import (
     GraphQLString,
 )
 
-from api.auth.access import Access, Need
 from api.events.feed import EventItem
 from api.graphql.context import EventQuery, Info, api_errors, context_of
 from api.graphql.types import Json, Types
@@ -27,6 +26,7 @@ from api.views.health_counts import HealthCounts
 from api.views.node import SEE_CONTAINERS
 from api.views.overlay import OverlayView, overlay_view
 from api.views.reboot import RebootState, make_reboot_state
+from consensus.rights.access import Access, Need
 
 SEE_CLUSTER = Need(Access.VIEW, "cluster:read")
 SEE_EVENTS = Need(Access.VIEW, "events:read")

@@ -10,7 +10,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.http.errors import ErrorEnvelope
 from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON
@@ -18,6 +17,7 @@ from api.http.responses import JSON
 from api.openapi.examples import example_of
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, map_fields
 from api.resources.route import Route
+from consensus.rights.access import Access
 
 _REF = "#/components/schemas/{name}"
 _TYPES: Mapping[Kind, dict[str, Any]] = {

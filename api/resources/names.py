@@ -16,15 +16,15 @@ from functools import cache, partial
 
 from msgspec import Struct
 
-from api.auth.access import Access, Need
 from api.auth.identity import Identity
-from api.auth.reach import Reach
 from api.http.errors import InvalidRequest, NotFound
 from api.resources.container_names import resolve_container_id
 from api.resources.subject import Subject
 from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
+from consensus.rights.access import Access, Need
+from consensus.rights.reach import Reach
 from consensus.store.names import AmbiguousName, parse_name_filter, resolve_typed_name
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name

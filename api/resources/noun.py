@@ -12,7 +12,6 @@ from typing import Any, TypeVar
 import trio
 from msgspec import Struct
 
-from api.auth.access import Access, Need
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
 from api.resources.address_survey import AddressSurvey
@@ -29,6 +28,7 @@ from api.views.volume import users_by_volume
 from consensus.model.app import App
 from consensus.model.pipeline_run import PipelineRun
 from consensus.queries.namespaces import NAMED_TABLES
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 

@@ -9,11 +9,11 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
-from api.auth.access import NAMESPACED, RESOURCES, VERBS, Access, Need
 from api.http.parameter import Parameter
 from api.http.responses import Raw, Response, Stream
 from api.resources.listing import Listing
 from api.resources.subject import Subject
+from consensus.rights.access import NAMESPACED, RESOURCES, VERBS, Access, Need
 from consensus.store.tables import NAMESPACED_TABLES
 
 PROVEN_OTHERWISE = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
@@ -163,7 +163,7 @@ def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
         if route.access > Access.SELF and not _names_permission(route.permission):
             raise RouteTableError(
                 f"{route.name} does not say which permission it needs: got {route.permission!r}, expected one of the"
-                " RESOURCES and VERBS in api/auth/access.py"
+                " RESOURCES and VERBS in consensus/rights/access.py"
             )
         if route.access is Access.PUBLIC and not route.reads and route.path not in PROVEN_OTHERWISE:
             raise RouteTableError(f"{route.name} would allow changes without authentication")

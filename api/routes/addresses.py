@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
@@ -19,6 +18,7 @@ from api.views.address import FloatingAddressItem, NewAddressBody, make_address_
 from consensus.commands import CreateAddress, DeleteAddress
 from consensus.model.address import FloatingAddress, parse_address
 from consensus.outcomes import refuse_level
+from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 _SUBJECT = Subject("addresses", "address")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.responses import Response
@@ -11,6 +10,7 @@ from api.resources.subject import Subject
 from api.routes.observability import ExportTest
 from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateAlertReceiver
 from consensus.model.alert_receiver import AlertReceiver
+from consensus.rights.access import Access
 
 ALERT_RECEIVER = declare_plain_noun(
     AlertReceiver,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
@@ -16,6 +15,7 @@ from api.views.container import time_or_none
 from consensus.commands import AcknowledgeAlert
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Alert
+from consensus.rights.access import Access
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.containers.each_node import NodeProblem, call_nodes
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
@@ -14,6 +13,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
+from consensus.rights.access import Access
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
 

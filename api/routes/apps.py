@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from api.admission import image_checks
 from api.admission.host_access.admission import authorise_spec
 from api.admission.host_access.quota import refuse_replica_volumes
-from api.auth.access import SEE_ENV, Access, Need
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -38,6 +37,7 @@ from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
 from consensus.queries.endings import count_replicas_at_start, is_stopped
+from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.tables import find_namespace
 
 

@@ -10,8 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth import api_keys, grants, tokens
-from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
+from api.auth import api_keys, tokens
 from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
@@ -34,6 +33,8 @@ from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, User, trace_lineage
 from consensus.queries.second_factors import find_second_factor, must_enrol
+from consensus.rights import grants
+from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from consensus.store.state import State
 
 _MOST_SERVERS = 10

@@ -8,7 +8,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission.host_access.dumps import approve_dump, authorise_commands
-from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.byte_body import Archive
@@ -50,6 +49,7 @@ from consensus.model.namespace import qualified, short, split
 from consensus.outcomes import BackupStarted
 from consensus.queries.dumps import map_apps
 from consensus.queries.namespaces import map_namespaces
+from consensus.rights.access import Access
 from consensus.store.names import find_or_make_key
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.gateway import (

@@ -6,12 +6,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access
 from api.auth.rate_limits import Use, enforce
 from api.dispatch.batch import Operation, Result, run, run_atomically
 from api.dispatch.call import Call
 from api.http.responses import Response
 from api.resources.route import Route
+from consensus.rights.access import Access
 
 MAX_OPERATIONS = 100
 

@@ -6,7 +6,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access, Need
 from api.deps import CertificateRefused
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -22,6 +21,7 @@ from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import DataKey
 from consensus.queries.domains import get_api_domain
+from consensus.rights.access import Access, Need
 
 Pem = Annotated[str, Meta(max_length=256 * 1024)]
 _CHANGE_SETTINGS = Need(Access.ADMIN, "cluster:update")

@@ -9,7 +9,6 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
@@ -25,6 +24,7 @@ from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhas
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
 from consensus.queries.machine_order import UnreachableCluster, make_machine_order
+from consensus.rights.access import Access
 
 CREATED_WITHIN_S = 25.0
 """How long a request waits for the provider. Then the machine is answered as pending."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.errors import InvalidRequest, NotFound
@@ -14,6 +13,7 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
 from consensus.model.cloud_provider import CloudProvider
+from consensus.rights.access import Access
 
 CLOUD_PROVIDER = declare_plain_noun(
     CloudProvider,

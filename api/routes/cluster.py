@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import NotFound
@@ -12,6 +11,7 @@ from api.http.responses import Raw, Response
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import NodeStatus
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from api.admission.host_access.admission import authorise_values
 from api.admission.host_access.programs import Author
-from api.auth.access import Access, Need
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.body import explain
@@ -26,6 +25,7 @@ from consensus.model.cluster_image import ClusterImage, tagged
 from consensus.model.container_values import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
 

@@ -7,13 +7,13 @@ import secrets
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.deps import KeyRound
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
+from consensus.rights.access import Access
 
 KEY_BYTES = 32
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
@@ -16,6 +15,7 @@ from consensus.commands import SetSetting, UnsetSetting
 from consensus.encoding.timestamp import format_utc
 from consensus.model.setting import SettingKind, Value, kinds
 from consensus.outcomes import refuse_level
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

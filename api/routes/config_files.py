@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
@@ -28,6 +27,7 @@ from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigF
 from consensus.model.config_file import ConfigFile
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.versions import Encoding, version_id, written
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from api.admission.host_access.programs import authorise_entry
-from api.auth.access import Access
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.dispatch.call import Call
 from api.http.byte_body import Archive
@@ -14,6 +13,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find_placed
 from consensus.model.task import Task
+from consensus.rights.access import Access
 
 _TAR = "application/x-tar"
 

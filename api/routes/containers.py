@@ -10,7 +10,6 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.access import Access, Need
 from api.containers import former_containers
 from api.containers.app_logs import LogQuery, LogSource, make_app_source, merge_logs
 from api.containers.log_stream import (
@@ -49,6 +48,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
+from consensus.rights.access import Access, Need
 from consensus.store import lookups
 from runtime.container_access import GatewayError, LogLine, LogSearch
 

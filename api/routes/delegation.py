@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from api.auth.access import Need
-from api.auth.grants import Grant
 from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.http.errors import PermissionDenied
 from consensus.encoding.timestamp import format_utc
+from consensus.rights.access import Need
+from consensus.rights.grants import Grant
 
 
 def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits: Grant) -> Need | None:

@@ -8,7 +8,6 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, NotFound
@@ -49,6 +48,7 @@ from consensus.model.image import Architectures, Digest, digest_problems, image_
 from consensus.model.image_pin import images_without_digest
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.strategy import ONE_TEST, ABTesting, BaseStrategy, BlueGreen, RollingUpdate, Strategy
+from consensus.rights.access import SEE_ENV, Access
 
 
 class DeploymentBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.responses import JSON, Raw, encode
 from api.openapi.document import build
 from api.openapi.page import render
 from api.resources.route import Route, RouteTable
+from consensus.rights.access import Access
 
 
 @lru_cache(maxsize=4)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.parameter import NAMESPACE
@@ -14,6 +13,7 @@ from api.resources.route import Route
 from api.views.domain import DomainDetail, DomainItem, Routed, domain_detail, domain_item, list_domain_names
 from consensus.model.http_route import ascii_domain
 from consensus.queries.domains import get_api_domain
+from consensus.rights.access import Access
 
 
 def _item(context: ReadContext, key: str) -> DomainItem:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 
 from api.admission.host_access.programs import Author, authorise_entry
-from api.auth.access import Access
 from api.containers import exec_socket
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.dispatch.sockets import SocketCall, SocketRoute
@@ -14,6 +13,7 @@ from api.http.parameter import Kind, Parameter
 from api.resources.subject import Subject
 from consensus.model.task import Task
 from consensus.outcomes import refuse_level
+from consensus.rights.access import Access
 from runtime.container_access import ExecStream
 
 _SETTINGS_SINCE = 3

@@ -7,7 +7,6 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from api.auth.access import Access, Need
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
@@ -25,6 +24,7 @@ from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.outcomes import RunStarted, refuse_level
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
+from consensus.rights.access import Access, Need
 from consensus.store.names import find_key
 from consensus.store.state import State
 

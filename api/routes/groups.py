@@ -6,8 +6,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from api.auth import grants
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
@@ -21,6 +19,8 @@ from api.routes.roles import RoleName
 from consensus.commands import CreateGroup, DeleteGroup, UpdateGroup
 from consensus.encoding.timestamp import format_utc
 from consensus.model.access import Group
+from consensus.rights import grants
+from consensus.rights.access import Access
 
 Names = Annotated[list[str], Meta(max_length=1000)]
 

@@ -10,9 +10,7 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.access import Access, Need
 from api.auth.authenticator import bearer
-from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.deps import ClusterView
 from api.dispatch.call import Call
@@ -29,6 +27,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import list_failing_parts
 from consensus.model.task import TaskState, TaskStatus
+from consensus.rights.access import Access, Need
+from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace

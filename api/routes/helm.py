@@ -9,7 +9,6 @@ import trio
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.deploying import DeployedObject
@@ -48,6 +47,7 @@ from consensus.model.secret import Secret
 from consensus.model.urls import without_login
 from consensus.model.versions import HELM_KIND, version_id
 from consensus.queries.namespaces import map_namespaces
+from consensus.rights.access import SEE_ENV, Access
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled

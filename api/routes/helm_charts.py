@@ -8,7 +8,6 @@ from typing import Any
 import trio
 from msgspec import Struct, field
 
-from api.auth.access import SEE_ENV, Access
 from api.dispatch.call import Call
 from api.formats.helm import hiding
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
@@ -21,6 +20,7 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
+from consensus.rights.access import SEE_ENV, Access
 
 NAMESPACE = Parameter("namespace", description="the namespace of the release; by default `default`")
 

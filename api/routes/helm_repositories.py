@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
@@ -20,6 +19,7 @@ from api.resources.noun import Noun
 from api.resources.route import Route
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.urls import without_login
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

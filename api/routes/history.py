@@ -6,7 +6,6 @@ from typing import get_args
 
 from msgspec import Struct
 
-from api.auth.access import Access, Need
 from api.containers.each_node import NodeProblem, call_nodes
 from api.containers.usage_sums import UsageSum, sum_usage
 from api.dispatch.call import Call
@@ -19,6 +18,7 @@ from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.quantity import duration_s
+from consensus.rights.access import Access, Need
 from runtime.history.sampler import READ_USAGE
 from runtime.history.usage import Grouping, UsageQuery
 

@@ -6,7 +6,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access
 from api.deps import ImageUnresolved
 from api.dispatch.call import Call, refuse_problems
 from api.http.responses import Response
@@ -16,6 +15,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.container import image_problems
 from consensus.model.image import digest_in, pinned
 from consensus.model.namespace import Name
+from consensus.rights.access import Access
 
 
 class ScanBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,7 +7,6 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access, Need
 from api.containers.each_node import NodeProblem, call_nodes
 from api.dispatch.call import Call
 from api.http.responses import Message, Response
@@ -15,6 +14,7 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 from runtime.container_access import NodeUnreachable
 from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest

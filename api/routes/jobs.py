@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from api.auth.access import Access, Need
 from api.containers.app_logs import make_run_source
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -26,6 +25,7 @@ from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, RunStarted
+from consensus.rights.access import Access, Need
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):

@@ -8,7 +8,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.errors import Conflict, InvalidRequest
@@ -26,6 +25,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.quantity import Duration, duration_s
+from consensus.rights.access import Access
 
 _SECRET_BYTES = 20
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.byte_body import Archive
@@ -20,6 +19,7 @@ from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
 from consensus.queries.copy_records import is_away
+from consensus.rights.access import Access
 from consensus.store import lookups
 
 

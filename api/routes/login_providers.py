@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.auth import grants
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.errors import translate_refusal
@@ -14,6 +12,8 @@ from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateL
 from consensus.model.login_provider import LoginProvider
 from consensus.model.user import Role
 from consensus.outcomes import refuse_level
+from consensus.rights import grants
+from consensus.rights.access import Access
 from consensus.store.tables import get_row_table
 
 LOGIN_PROVIDER = replace(

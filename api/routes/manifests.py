@@ -9,7 +9,6 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.auth.access import Access
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.deploying import DeployedObject, delete, deploy
@@ -23,6 +22,7 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.views.stack import LABEL
 from consensus.model.namespace import DEFAULT, Name
+from consensus.rights.access import Access
 
 
 class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from api.auth.access import Access
 from api.dispatch.noun_routes import make_list_route
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.views.namespace import NamespaceItem, rows_by_namespace
+from consensus.rights.access import Access
 
 NAMESPACE = Noun(
     name="Namespace",

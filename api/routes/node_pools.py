@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.plain_noun import declare_plain_noun, make_plain_routes
 from api.http.errors import InvalidRequest, NotFound
@@ -13,6 +12,7 @@ from api.resources.listing import Listing
 from api.views.node_pool import NodePoolItem, node_pool_item
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
 from consensus.model.node_pool import HOURS_A_MONTH, NodePool
+from consensus.rights.access import Access
 
 _SIMILAR = 10
 NODE_POOL = replace(

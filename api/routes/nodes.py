@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field
 
-from api.auth.access import Access, Need
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest
@@ -21,6 +20,7 @@ from api.views.node import SEE_CONTAINERS, NodeDetail, NodeItem, node_detail, no
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.model.node import Node, Taint
 from consensus.queries.leaving import describe_left_behind
+from consensus.rights.access import Access, Need
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")

@@ -7,7 +7,6 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
-from api.auth.access import Access
 from api.containers.each_node import NodeProblem, ask_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
@@ -26,6 +25,7 @@ from consensus.model.observability_settings import (
 from consensus.model.setting import Value, kinds, section_of
 from consensus.outcomes import refuse_level
 from consensus.queries import data_uses
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
@@ -12,6 +11,7 @@ from api.resources.route import Route
 from api.views.overlay import OverlayView, overlay_view
 from consensus.commands import EncryptOverlay, ExtendOverlay
 from consensus.model.network import Encryption, in_ranges
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

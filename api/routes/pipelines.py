@@ -12,7 +12,6 @@ import trio
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
@@ -52,6 +51,7 @@ from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.pipeline_stack import PipelineOwner
 from consensus.model.ssh import is_ssh
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level
+from consensus.rights.access import SEE_ENV, Access, Need
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 from runtime.pipelines.poller import POLL_ONCE, choose_poller

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from api.auth.access import Access, Need
 from api.dispatch.call import Call
 from api.http.errors import NotFound, translate_refusal
 from api.http.responses import Message, Response
@@ -15,6 +14,7 @@ from consensus.model.preview import Preview, PullRequest, name_preview
 from consensus.outcomes import Refusal, RunStarted
 from consensus.queries import previews
 from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.rights.access import Access, Need
 
 
 async def receive_request(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:

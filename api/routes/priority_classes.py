@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.responses import Message, Response
@@ -14,6 +13,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.commands import CreatePriorityClass, DeletePriorityClass
 from consensus.model.priority import BUILT_IN, PriorityClass
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-from api.auth.access import Access
 from api.containers import scraping
 from api.containers.discovery import find_targets, locate_metrics, wants_scraping
 from api.dispatch.call import Call
@@ -13,6 +12,7 @@ from api.http.responses import Raw
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find_placed
+from consensus.rights.access import Access
 
 
 async def list_targets(call: Call) -> Raw:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from api.auth.access import Access
 from api.containers.upgrades import find_running_upgrade
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, NotFound, translate_refusal
@@ -17,6 +16,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.quantity import duration_s
 from consensus.outcomes import refuse_level
 from consensus.queries.reboots import find_running_reboot
+from consensus.rights.access import Access
 
 
 def _choose_nodes(call: Call, body: RebootBody) -> list[str]:

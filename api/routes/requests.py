@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from api.auth.access import Access
 from api.dispatch.dispatcher import Dispatcher
 from api.dispatch.request_socket import Conversation
 from api.dispatch.sockets import TOKEN, SocketCall, SocketRoute
+from consensus.rights.access import Access
 
 
 async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> None:

@@ -7,8 +7,6 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from api.admission.host_access.programs import explain_engines
-from api.auth import grants
-from api.auth.access import RESOURCES, VERBS, Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
@@ -22,6 +20,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.access import ANY, OwnRole, Permission
 from consensus.model.user import Role
 from consensus.queries.namespaces import resolve_scope
+from consensus.rights import grants
+from consensus.rights.access import RESOURCES, VERBS, Access
 from consensus.store.state import State
 
 RoleName = Annotated[str, Meta(pattern=r"^[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$", max_length=63)]

@@ -8,12 +8,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Response
 from api.resources.route import Route
 from consensus.model.http_route import HttpRoute, wildcard_of
+from consensus.rights.access import Access
 from consensus.store.state import State
 from runtime.proxy.login_tokens import Ticket, derive_key, identify_route, make_return_url, read_ticket
 

@@ -9,8 +9,7 @@ import secrets
 
 from msgspec import Struct
 
-from api.auth import grants, totp
-from api.auth.access import Access
+from api.auth import totp
 from api.dispatch.call import Call
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from api.http.responses import Message, Response
@@ -25,6 +24,8 @@ from consensus.log.features import get_first_level
 from consensus.model.second_factor import Proof, SecondFactor
 from consensus.outcomes import refuse_level
 from consensus.queries.second_factors import find_second_factor
+from consensus.rights import grants
+from consensus.rights.access import Access
 
 _SHOWN_ONCE = "an earlier request with this Idempotency-Key got the answer, which is shown only once"
 

@@ -12,7 +12,6 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
@@ -29,6 +28,7 @@ from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import SealedValue, Secret
 from consensus.model.versions import Encoding
 from consensus.outcomes import Refusal, RefusalCode
+from consensus.rights.access import Access
 from runtime.pipelines.deploy_keys import generate_key_pair
 
 Host = Annotated[

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
@@ -22,6 +21,7 @@ from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.network import Network
 from consensus.model.quantity import duration_problems
 from consensus.model.service import ServiceChange, ServiceCheck, Strategy
+from consensus.rights.access import Access
 
 PROTOCOLS = ("http", "https", "tcp", "command")
 

@@ -7,7 +7,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.access import Access
 from api.auth.oidc import flow as flows
 from api.auth.oidc import id_token
 from api.auth.oidc.provider import Providers
@@ -22,6 +21,7 @@ from consensus.model.quantity import duration_s
 from consensus.model.user import User
 from consensus.outcomes import Refusal
 from consensus.queries.provider_users import find_account
+from consensus.rights.access import Access
 
 _Text = Annotated[str, Meta(max_length=16384)]
 _GROUPS_SHOWN = 10

@@ -11,7 +11,6 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.auth.access import SEE_ENV, Access, Need
 from api.containers.app_logs import LogSource
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
@@ -59,6 +58,7 @@ from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_drift import list_members
+from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_labelled
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketCall, SocketRoute
 from api.events import websocket as event_socket
@@ -14,6 +13,7 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Response, Stream
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
 from api.resources.route import Route
+from consensus.rights.access import Access
 
 PARAMETERS = (
     Parameter("types", description="event types, separated by commas"),

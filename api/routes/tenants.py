@@ -8,8 +8,6 @@ from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
-from api.auth import grants
-from api.auth.access import Access, Need
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_list_route
@@ -51,6 +49,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, name_from
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
+from consensus.rights import grants
+from consensus.rights.access import Access, Need
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.containers.upgrades import find_running_upgrade, list_upgrades
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, Unavailable
@@ -13,6 +12,7 @@ from api.http.responses import Response
 from api.interfaces.upgrade import CANCEL_UPGRADE, START_UPGRADE, Upgrade, UpgradeRequest
 from api.resources.route import Route
 from consensus.model.node import name_nodes
+from consensus.rights.access import Access
 
 
 class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

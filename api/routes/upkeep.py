@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.byte_body import ByteBody
 from api.http.errors import NotFound
 from api.http.responses import Response, Stream
 from api.resources.route import Route
+from consensus.rights.access import Access
 
 BACKUP_TYPE = "application/octet-stream"
 

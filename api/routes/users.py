@@ -7,8 +7,6 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth import grants
-from api.auth.access import Access, Need
 from api.auth.weak_passwords import find_weakness
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -25,6 +23,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
 from consensus.queries.provider_users import explain_lapse
 from consensus.queries.second_factors import find_second_factor
+from consensus.rights import grants
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
 _UPDATE = Need(Access.ADMIN, "users:update")

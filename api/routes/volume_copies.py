@@ -8,7 +8,6 @@ from typing import Annotated, Any, Literal, Protocol
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
 from api.http.responses import Response
@@ -27,6 +26,7 @@ from consensus.model.volume_group import MOST_COPIES, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import find_companions, find_group, find_policy, find_promotable, is_in_pool
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 Copies = Annotated[int, Meta(ge=1, le=MOST_COPIES)]

@@ -14,7 +14,6 @@ import structlog
 from msgspec import Struct, field
 
 from api.admission.data_placement import may_hold, require_place
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.byte_body import Archive
 from api.http.errors import Conflict, InvalidRequest
@@ -41,6 +40,7 @@ from consensus.queries.copy_records import (
 )
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.undo import can_undo, describe_keeping
+from consensus.rights.access import Access
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from runtime.volumes.folder_plan import SyncReport

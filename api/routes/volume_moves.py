@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Unavailable
 from api.http.responses import Message, Response
@@ -16,6 +15,7 @@ from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import list_active_users, records_copies
 from consensus.queries.volume_groups import can_have_pool, find_companions, find_group, is_in_pool, list_with_data
+from consensus.rights.access import Access
 from consensus.store.state import State
 
 

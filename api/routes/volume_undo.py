@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Parameter
@@ -21,6 +20,7 @@ from consensus.model.quantity import duration_text, size_text
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_absent, find_live_copy, list_active_users, records_copies
 from consensus.queries.undo import can_undo, describe_keeping, find_undo, get_undo_s
+from consensus.rights.access import Access
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.gateway import KEEP_LACK
 from runtime.volumes.results import VolumeUnreachable

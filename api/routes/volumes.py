@@ -7,7 +7,6 @@ from typing import Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.auth.access import Access
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
@@ -28,6 +27,7 @@ from consensus.model.volume import ServerAccess, Volume
 from consensus.queries.copy_records import describe_absent
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import make_default_policy
+from consensus.rights.access import Access
 from consensus.store.names import find_or_make_key
 
 

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator
 import trio
 
 from api.admission.pipeline_runs import authorise_request
-from api.auth.access import Access, Need
 from api.auth.authenticator import basic
 from api.auth.identity import Identity
 from api.dispatch.dispatcher import Caller, Dispatcher
@@ -20,6 +19,7 @@ from api.http.request import Request
 from api.http.responses import Reply
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 from runtime.registry.messages import TOKEN_USER, RegistryAnswer, RegistryCaller, RegistryRequest, refusal
 

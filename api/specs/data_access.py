@@ -3,11 +3,11 @@ there."""
 
 from __future__ import annotations
 
-from api.auth.access import Access
 from api.dispatch.call import Call
 from api.resources.names import get_read_need
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
+from consensus.rights.access import Access
 
 
 def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:

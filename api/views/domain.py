@@ -9,7 +9,6 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.auth.reach import Reach
 from api.views.certificate import certificate_item
 from api.views.on_demand import OnDemand
 from consensus.model.app import App
@@ -20,6 +19,7 @@ from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
 from consensus.queries.certificates import CertificateChoice, make_choice
 from consensus.queries.domains import find_domain_problem, get_api_domain
+from consensus.rights.reach import Reach
 from consensus.store import lookups
 from consensus.store.state import State
 

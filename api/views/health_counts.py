@@ -6,7 +6,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
-from api.auth.reach import Reach
 from api.views.container import out_of_sight
 from consensus.apply.node import health_word
 from consensus.model.app import App
@@ -14,6 +13,7 @@ from consensus.model.node import Node
 from consensus.model.service import Service
 from consensus.model.task import Health, Task, TaskState
 from consensus.queries.drain import omit_waiting_successors
+from consensus.rights.reach import Reach
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.auth.reach import Reach
 from api.views.on_demand import OnDemand
 from consensus.model.namespace import DEFAULT
 from consensus.queries.namespaces import NAMED_TABLES
+from consensus.rights.reach import Reach
 from consensus.store import lookups
 from consensus.store.state import State
 

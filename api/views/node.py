@@ -6,8 +6,6 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.auth.access import Access, Need
-from api.auth.reach import Reach
 from api.deps import ClusterView, MemberView
 from api.views.container import status_word
 from api.views.fields import same_fields
@@ -18,6 +16,8 @@ from consensus.model.node import Node, NodeStatus
 from consensus.queries.devices import map_device_holders
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.volume_moves import list_mirrored
+from consensus.rights.access import Access, Need
+from consensus.rights.reach import Reach
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 from msgspec import Struct, field
 
-from api.auth.reach import Reach
 from consensus.encoding.timestamp import format_utc
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.reboot import RebootStatus, Stage
 from consensus.queries.reboots import find_reboot
+from consensus.rights.reach import Reach
 from consensus.store.state import State
 
 _LONGEST_TIMEOUT_S = 7 * 86400.0

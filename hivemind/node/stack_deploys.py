@@ -15,7 +15,6 @@ import structlog
 import trio
 
 from api.auth import run_tokens
-from api.auth.access import SEE_ENV
 from api.auth.run_identity import TAKE_OVER, identify_run
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, PermissionDenied
@@ -31,6 +30,7 @@ from consensus.model.pipeline_run import DEPLOY, PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import StackFormat
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.replica.state_machine import StateMachine
+from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 from hivemind.deploying.from_checkout.start import COMMAND
 from hivemind.deploying.sops import KEY_VARIABLE

@@ -15,7 +15,6 @@ from typing import Any
 import click
 from msgspec import NODEFAULT, Struct, inspect, structs
 
-from api.auth.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.forward_auth import ForwardAuth
@@ -24,6 +23,7 @@ from consensus.model.job import JobSpec
 from consensus.model.route_login import RouteLogin
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen
 from consensus.model.workload import WorkloadSpec
+from consensus.rights.access import NAMESPACED, RESOURCES, VERBS
 from hivemind.cli.main import cli
 from hivemind.config import DaemonConfig
 from hivemind.manual.markdown import anchor

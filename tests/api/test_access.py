@@ -11,12 +11,12 @@ import trio.testing
 from msgspec.structs import replace
 
 from api.auth import api_keys, tokens
-from api.auth.access import NAMESPACED, Access
 from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
 from consensus import commands
 from consensus.model.access import OwnRole, Permission
 from consensus.model.user import ApiKey, Role
+from consensus.rights.access import NAMESPACED, Access
 from tests.api.conftest import World, user
 
 ROUTES = all_routes()

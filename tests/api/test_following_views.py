@@ -6,7 +6,6 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from api.resources import ordered_keys
 from api.resources.ordered_keys import OrderedKeys
 from api.views.container import out_of_sight
@@ -17,6 +16,7 @@ from consensus.apply.node import health_word
 from consensus.model.task import Health
 from consensus.queries.drain import omit_waiting_successors
 from consensus.replica.state_machine import StateMachine
+from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.store.tables import find_namespace
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import random_command

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 from quart.testing.connections import WebsocketResponseError
 
-from api.auth.access import Access
 from api.catalog import all_routes
 from api.resources.route import Route
 from consensus import commands
 from consensus.log.features import LEVEL
+from consensus.rights.access import Access
 from consensus.store.tables import NAMESPACED_TABLES
 from runtime.logs.former_container import FormerContainer
 from tests.api.conftest import Client, World

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from api.auth.access import NAMESPACED, Access
 from api.catalog import all_routes, all_sockets
 from consensus.log.features import LEVEL
+from consensus.rights.access import NAMESPACED, Access
 from tests.api.conftest import Client, World
 from tests.api.test_access import concrete
 from tests.api.test_delegation import make_key, make_tenant

@@ -13,7 +13,6 @@ import trio
 
 from api.admission.pipeline_runs import _REQUESTS
 from api.auth import run_tokens
-from api.auth.access import Access
 from api.catalog import all_routes
 from api.serve import serve
 from consensus import commands as c
@@ -21,6 +20,7 @@ from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.origin import Origin
 from consensus.outcomes import Refusal
+from consensus.rights.access import Access
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
 from tests.api.test_routes_stacks import PROJECT, of, put, with_service

@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from quart.testing.connections import WebsocketResponseError
 
-from api.auth.access import NAMESPACED
 from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
 from api.routes.nouns import NOUNS
 from consensus import commands
+from consensus.rights.access import NAMESPACED
 from consensus.store.tables import NAMESPACED_TABLES
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded

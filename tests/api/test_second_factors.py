@@ -15,12 +15,12 @@ from quart.testing.connections import WebsocketResponseError
 import api
 from api.app import create_app
 from api.auth import tokens
-from api.auth.access import Access
 from api.auth.identity import ENROLMENT
 from api.catalog import all_routes, all_sockets
 from consensus import commands
 from consensus.log.features import LEVEL
 from consensus.queries import sealed
+from consensus.rights.access import Access
 from tests.api.conftest import Client, World
 from tests.api.test_access import basic, concrete
 from tests.api.test_delegation import STRONG, make_key

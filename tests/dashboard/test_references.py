@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import click
 
-from api.auth.access import NAMESPACED, RESOURCES, VERBS
 from api.catalog import all_routes
 from consensus.model.alert import AlertKind
+from consensus.rights.access import NAMESPACED, RESOURCES, VERBS
 from hivemind.cli.main import cli
 from hivemind.dashboard import static_files
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from api.admission.host_access.programs import Author, authorise_entry, authorise_power
-from api.auth.access import Access, Need
 from api.auth.identity import Identity
 from consensus.model.backup import BackupSpec, DumpApproval
 from consensus.queries.dumps import list_powers, list_replicas, map_apps
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
 _EXEC = Need(Access.OPERATE, "containers:exec")

@@ -13,9 +13,7 @@ from msgspec.structs import replace
 
 from api.admission.host_access.fields import describe_program, find_restricted
 from api.admission.host_access.values import Scene
-from api.auth.access import Access, Need
 from api.auth.identity import Identity
-from api.auth.reach import EVERYWHERE, Reach
 from api.http.errors import PermissionDenied
 from consensus.apply.naming import as_written
 from consensus.log.features import CONFINED_WORKLOADS
@@ -27,6 +25,8 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.strategy import Strategy
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
+from consensus.rights.access import Access, Need
+from consensus.rights.reach import EVERYWHERE, Reach
 from consensus.store.state import State
 
 CHANGE_NODES = Need(Access.ADMIN, "nodes:update")

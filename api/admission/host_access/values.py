@@ -14,7 +14,6 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from api.auth.reach import Reach
 from consensus.model.app_spec import Port
 from consensus.model.backup import S3Target
 from consensus.model.container_settings import Ulimit
@@ -30,6 +29,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.domains import get_domain_ports
 from consensus.queries.namespaces import map_namespaces, resolve_scope
 from consensus.queries.node_addresses import is_of_node
+from consensus.rights.reach import Reach
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

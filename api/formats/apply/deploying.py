@@ -10,7 +10,6 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.access import SEE_ENV, Access, Need
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
@@ -41,6 +40,7 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
+from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled

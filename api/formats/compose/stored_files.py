@@ -10,7 +10,6 @@ import trio
 import zstandard
 from msgspec.structs import replace
 
-from api.auth.access import Access, Need
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
@@ -21,6 +20,7 @@ from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.namespace import short
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
+from consensus.rights.access import Access, Need
 from consensus.store.tables import list_labelled
 
 NAME = LABEL

@@ -10,7 +10,6 @@ import msgspec
 import zstandard
 from msgspec import Struct
 
-from api.auth.access import Access, Need
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.secrets import find_secret, list_secrets, plan_write
@@ -20,6 +19,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.quantity import is_count
 from consensus.model.secret import Secret
 from consensus.model.versions import HELM_KIND
+from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
 SEE_VALUES = Need(Access.OPERATE, "secrets:read")

@@ -10,7 +10,6 @@ import trio
 import trio.testing
 from quart.testing.connections import WebsocketResponseError
 
-from api.auth.reach import EVERYWHERE
 from api.events.feed import Feed, Filter
 from api.events.sse import EventBody
 from api.events.websocket import TOO_SLOW
@@ -19,6 +18,7 @@ from api.http.closing import Closing
 from api.http.errors import InvalidRequest
 from consensus.model.event import EventType
 from consensus.replica.events import EventLog
+from consensus.rights.reach import EVERYWHERE
 
 ALL = Filter(EVERYWHERE)
 

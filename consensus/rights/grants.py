@@ -8,11 +8,11 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.auth.access import NAMESPACED, ROLE_ACCESS, Access, Need
-from api.auth.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.model.access import ANY, Permission
 from consensus.model.user import ApiKey, Role, User
 from consensus.queries.namespaces import resolve_scope
+from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, Need
+from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -1,0 +1,6 @@
+"""What a person may do. The API asks before each request, and the cluster before it acts for somebody. Pure.
+
+access.py  access levels of the built-in roles, and the resources and verbs of permissions
+grants.py  the permissions of roles, groups, tenants and API keys
+reach.py   the namespaces in which a permission applies
+"""
