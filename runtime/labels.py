@@ -21,6 +21,8 @@ ADDRESS = "hivemind.address"
 """The replica's address, if the container was created with it in its environment."""
 _BESIDE = ":"
 """Separates a task's id from the name of a further container. Neither contains it."""
+SECRET_VARIABLES = "hivemind.secret-variables"
+"""The path of the file with the values for the references in the container's checks; set if it has references."""
 IMAGE_CHECK = "hivemind.image-check"
 """The health check of the container's image as JSON; set if the container is probed by it."""
 

@@ -13,6 +13,7 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.deploying import DeployedObject
 from api.formats.apply.wanted import OWNER
+from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm import hiding
 from api.formats.helm.changes import Change, Options
 from api.formats.helm.charts.model import RenderedChart, overlay_values
@@ -253,6 +254,7 @@ async def get_release(call: Call) -> Response:
     progress = read_progress(secret)
     is_over = number == secret.version and not is_under_way(state, progress)
     secrets = hiding.find_secret_values(revision.objects)
+    variables = {value for _, value in list_secret_variables(call, namespace)}
     answer = HelmReleaseDetail(
         name=name,
         namespace=namespace,
@@ -262,9 +264,9 @@ async def get_release(call: Call) -> Response:
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
-        values=hiding.hide_in_values(revision.values, secrets),
-        notes=hiding.hide_in_text(revision.notes, secrets),
-        objects=[hiding.hide_in_object(each, secrets) for each in revision.objects],
+        values=hiding.hide_everywhere(hiding.hide_in_values(revision.values, secrets), variables, whole=True),
+        notes=_hide_in_notes(call, namespace, revision),
+        objects=[hiding.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in revision.objects],
         revisions=secret.versions,
         description=revision.description or revision.reason,
         message=progress.message if is_over else "",
@@ -458,6 +460,11 @@ async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
     return change.done.is_set()
 
 
+def _hide_in_notes(call: Call, namespace: str, revision: Revision) -> str:
+    variables = {value for _, value in list_secret_variables(call, namespace)}
+    return hiding.hide_in_text(revision.notes, hiding.find_secret_values(revision.objects) | variables)
+
+
 def _make_response(call: Call, change: Change, message: str, *, status: int = 200) -> Response:
     secret, revision = find_release_secret(call.state, change.namespace, change.name), change.revision
     answer = HelmReleaseAnswer(
@@ -468,7 +475,7 @@ def _make_response(call: Call, change: Change, message: str, *, status: int = 20
         revision=change.number,
         status="" if secret is None else read_status(call.state, secret),
         message=message,
-        notes=revision.notes,
+        notes=_hide_in_notes(call, change.namespace, revision),
         objects=change.objects,
         warnings=change.warnings,
     )

@@ -9,6 +9,7 @@ import trio
 from msgspec import Struct, field
 
 from api.dispatch.call import Call
+from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm import hiding
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts
@@ -147,12 +148,14 @@ async def template(call: Call) -> Response:
     )
     # A chart keeps the passwords of the installed release by looking them up.
     secrets = hiding.find_generated(known, body.values)
+    # The values that the client has sent as hidden are in the objects now.
+    variables = set() if secret is None else {value for _, value in list_secret_variables(call, namespace)}
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,
-        objects=[hiding.hide_in_object(each, secrets) for each in made.objects],
+        objects=[hiding.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in made.objects],
         sources=made.sources,
-        notes=hiding.hide_in_text(made.notes, secrets),
+        notes=hiding.hide_in_text(made.notes, secrets | variables),
     )
     return Response(answer)
 

@@ -14,6 +14,7 @@ from api.dispatch.call import Call
 from api.formats.apply.deploying import DeployedObject, delete, deploy
 from api.formats.apply.stages import Stage
 from api.formats.apply.wanted import Owner, Wanted
+from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.kubernetes.contents import list_existing_contents
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
@@ -80,7 +81,14 @@ async def apply_manifests(call: Call) -> Response:
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
     wanted = wanted if owner is None else wanted.set_owner(owner)
     done = await deploy(
-        call, namespace, wanted, owner=owner, prune=owner is not None, dry_run=body.dry_run, stage=body.stage
+        call,
+        namespace,
+        wanted,
+        secret_variables=list_secret_variables(call, namespace),
+        owner=owner,
+        prune=owner is not None,
+        dry_run=body.dry_run,
+        stage=body.stage,
     )
     message = "Nothing was changed" if body.dry_run else "Manifests applied successfully"
     return Response(ManifestsAnswer(namespace=namespace, message=message, **asdict(done)))

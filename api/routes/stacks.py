@@ -18,6 +18,7 @@ from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.checkpoints import has_broken, list_names, make_id, note_objects, plan_return
 from api.formats.apply.deploying import DeployedObject, carry_out, deploy, refuse_other_users
 from api.formats.apply.stages import Stage
+from api.formats.apply.substitutions import name_references
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose import traefik_static
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
@@ -26,6 +27,7 @@ from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
+from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_earlier_files, plan_storage
 from api.formats.compose.strangers import spare_strangers
 from api.formats.compose.volume_names import apply_volume_names
@@ -177,7 +179,15 @@ async def deploy_stack(call: Call) -> Response:
     try:
         owner = Owner(LABEL, name)
         done = await deploy(
-            call, name, objects, owner=owner, prune=prune, dry_run=body.dry_run, stage=body.stage, more=more
+            call,
+            name,
+            objects,
+            secret_variables=list_secret_variables(call, name),
+            owner=owner,
+            prune=prune,
+            dry_run=body.dry_run,
+            stage=body.stage,
+            more=more,
         )
     except* Conflict as errors:
         if not strangers:
@@ -279,7 +289,12 @@ async def get_stack_file(call: Call) -> Response:
     files = await load_files(call, name)
     if files is None:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
-    return Response(files)
+    # A deploy of the answer gets the values again by their references.
+    references = {
+        value: f"$({each})" for each, value in reversed(name_references(list_secret_variables(call, name)).items())
+    }
+    environment = {key: references.get(value, value) for key, value in files.environment.items()}
+    return Response(replace(files, environment=environment))
 
 
 async def delete_stack(call: Call) -> Response:

@@ -7,7 +7,7 @@ parts.py              makes the groups of parts and connects them. The groups:
                       certificate_parts.py, image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
                       address_parts.py, cloud_parts.py, installation_parts.py
 api_deps.py           what the API gets of them; node_metrics.py: their metrics
-stack_deploys.py      deploys stacks from git, in a child process; stack_variables.py: their variables
+stack_deploys.py      deploys stacks from git, in a child process
 daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
 volume_watch.py       alerts about volumes that are full

@@ -10,6 +10,7 @@ from typing import Protocol
 import structlog
 import trio
 
+from consensus.model import secret_references
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.mounts import DataKind
@@ -97,7 +98,11 @@ class DataDelivery:
         await self._write(task_id, settings)
         folder = self._path(task_id, settings)
         plan = data_plan(settings, folder)
-        return Delivered(mounts=plan.mounts, env_file=str(folder / files.VARIABLES) if plan.variables else "")
+        return Delivered(
+            mounts=plan.mounts,
+            env_file=str(folder / files.VARIABLES) if plan.variables else "",
+            has_references=any(name.startswith(secret_references.PREFIX) for name in plan.variables),
+        )
 
     def _latest(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
         """The container's present settings: its secrets may have got new versions since the task was placed."""

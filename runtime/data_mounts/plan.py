@@ -18,6 +18,7 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.data_mounts import mounted
 from consensus.model.mounts import BindMount, DataKind, ScratchMount, VolumeMount, normal
 from runtime.engine.base import ContainerSpec, Mount
+from runtime.labels import SECRET_VARIABLES
 
 FOLDERS = ("/run/secrets", "/run/configs")
 """The folders that are mounted whole."""
@@ -76,16 +77,19 @@ class Delivered(Struct, frozen=True, kw_only=True):
 
     Attributes:
         env_file: the file with the variables that have secret values; "" for none.
+        has_references: whether texts of the container's spec refer to these values.
     """
 
     mounts: tuple[Mount, ...] = ()
     env_file: str = ""
+    has_references: bool = False
 
     def added_to(self, spec: ContainerSpec) -> ContainerSpec:
         """`spec` with these mounts and variables."""
         if self == NOTHING:
             return spec
-        return replace(spec, mounts=(*spec.mounts, *self.mounts), env_file=self.env_file)
+        labels = {**spec.labels, SECRET_VARIABLES: self.env_file} if self.has_references else spec.labels
+        return replace(spec, mounts=(*spec.mounts, *self.mounts), env_file=self.env_file, labels=labels)
 
 
 NOTHING = Delivered()

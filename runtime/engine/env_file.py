@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
+from consensus.model.secret_references import expand
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import InvalidSpec
 
@@ -17,10 +19,25 @@ def read_env_file(path: str) -> dict[str, str]:
 
 
 def with_env_file(spec: ContainerSpec) -> ContainerSpec:
-    """`spec` with the variables of its `env_file` in `env`. Raises InvalidSpec if the file cannot be read."""
+    """Return `spec` with the variables of its `env_file` in `env`, and with the values of its references to them.
+
+    Raises InvalidSpec if the file cannot be read.
+    """
     if not spec.env_file:
         return spec
     try:
-        return replace(spec, env={**spec.env, **read_env_file(spec.env_file)})
+        secrets = read_env_file(spec.env_file)
     except OSError as error:
         raise InvalidSpec(f"{spec.name}: its secret variables cannot be read: {error}") from error
+    return replace(
+        spec,
+        command=spec.command and tuple(expand(word, secrets) for word in spec.command),
+        args=spec.args and tuple(expand(word, secrets) for word in spec.args),
+        env=merge_env(spec.env, secrets),
+        labels={name: expand(text, secrets) for name, text in spec.labels.items()},
+    )
+
+
+def merge_env(env: Mapping[str, str], secrets: Mapping[str, str]) -> dict[str, str]:
+    """Return all variables of a container, which has `env` in its spec and `secrets` in its file."""
+    return {**{name: expand(text, secrets) for name, text in env.items()}, **secrets}

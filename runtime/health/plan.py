@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction, status_ranges
 from consensus.model.quantity import duration_s
+from consensus.model.secret_references import REFERENCE
 from consensus.model.service import ServiceCheck
 from runtime.engine.base import ContainerState, ImageCheck
+from runtime.labels import SECRET_VARIABLES
 
 
 class CommandTarget(Struct, frozen=True):
-    """A command to run in the container."""
+    """A command to run in the container. `secrets_file` has the values of its references; "" if it has none."""
 
     engine_id: str
     command: tuple[str, ...]
+    secrets_file: str = ""
 
 
 class TcpTarget(Struct, frozen=True):
@@ -36,6 +39,7 @@ class HttpTarget(Struct, frozen=True, kw_only=True):
     path: str
     statuses: tuple[tuple[int, int], ...]
     headers: Mapping[str, str] = {}
+    secrets_file: str = ""
 
 
 class GrpcTarget(Struct, frozen=True):
@@ -147,7 +151,11 @@ def service_check_plan(check: ServiceCheck, spec: AppSpec, container: ContainerS
 
 def _command(container: ContainerState, command: str | list[str] | None) -> CommandTarget:
     argv = command if isinstance(command, list) else ["/bin/sh", "-c", command or ""]
-    return CommandTarget(container.engine_id, tuple(argv))
+    return CommandTarget(container.engine_id, tuple(argv), _find_secrets_file(container, argv))
+
+
+def _find_secrets_file(container: ContainerState, texts: Iterable[str]) -> str:
+    return container.labels.get(SECRET_VARIABLES, "") if any(map(REFERENCE.search, texts)) else ""
 
 
 def _http(probe: HttpProbe, container: ContainerState, port: int | None) -> HttpTarget:
@@ -159,6 +167,7 @@ def _http(probe: HttpProbe, container: ContainerState, port: int | None) -> Http
         path=probe.path,
         statuses=tuple(status_ranges(probe.status)),
         headers=probe.headers,
+        secrets_file=_find_secrets_file(container, [probe.path, *probe.headers.values()]),
     )
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cached_property
 
 import httpx2
 import trio
 from msgspec import Struct
 
+from consensus.model.secret_references import expand
 from runtime.engine.base import Engine
+from runtime.engine.env_file import read_env_file
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
 from runtime.health import grpc_health
 from runtime.health.plan import Action, CommandTarget, GrpcTarget, HttpTarget, Target, TcpTarget
@@ -81,31 +83,38 @@ class Probes:
     async def _command(
         self, target: CommandTarget, timeout_s: float, shown: Callable[[bytes], bytes]
     ) -> ProbeResult | None:
+        if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
+            return secrets
+        command = tuple(expand(word, secrets) for word in target.command)
         try:
-            result = await self._engine.exec(target.engine_id, target.command, timeout_s=timeout_s)
+            result = await self._engine.exec(target.engine_id, command, timeout_s=timeout_s)
         except TimeoutError:
             return ProbeResult(f"not finished within {timeout_s:g} s")
         except (ContainerNotRunning, ContainerNotFound, EngineUnavailable):
             return None
         except EngineError as error:
-            return ProbeResult(str(error))
+            return ProbeResult(_hide(str(error).encode(), secrets).decode())
         if result.exit_code == 0:
             return ProbeResult()
-        output = shown(result.output).decode(errors="replace").strip()
+        output = shown(_hide(result.output, secrets)).decode(errors="replace").strip()
         return ProbeResult(f"exit code {result.exit_code}: {output}" if output else f"exit code {result.exit_code}")
 
     async def _http(self, target: HttpTarget) -> ProbeResult:
-        url = f"{target.scheme}://{_host(target.address)}:{target.port}{target.path}"
-        if odd := [name for name, value in target.headers.items() if not (name + value).isascii()]:
+        if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
+            return secrets
+        url = f"{target.scheme}://{_host(target.address)}:{target.port}{expand(target.path, secrets)}"
+        headers = {name: expand(value, secrets) for name, value in target.headers.items()}
+        if odd := [name for name, value in headers.items() if not (name + value).isascii()]:
             # Earlier versions have stored such headers.
             return ProbeResult(f"GET {target.path}: the header {odd[0]} cannot be sent, because it is not ASCII")
         try:
             # Only the status counts, so the body is not read.
-            async with self._client.stream("GET", url, headers=dict(target.headers)) as answer:
+            async with self._client.stream("GET", url, headers=headers) as answer:
                 status = answer.status_code
         except REQUEST_ERRORS as error:
             unsent = isinstance(error, httpx2.ConnectError)
-            return ProbeResult(f"GET {target.path}: {error or type(error).__name__}", unsent)
+            reason = _hide(str(error).encode(), secrets).decode() or type(error).__name__
+            return ProbeResult(f"GET {target.path}: {reason}", unsent)
         if any(low <= status <= high for low, high in target.statuses):
             return ProbeResult()
         return ProbeResult(f"GET {target.path}: status {status}")
@@ -163,3 +172,18 @@ def _reason(error: BaseException) -> str:
         cause = cause.exceptions[0]
     number = getattr(cause, "errno", None)
     return str(cause) if number is None else os.strerror(number).lower()
+
+
+async def _read_secrets(file: str) -> dict[str, str] | ProbeResult:
+    """Return the values for the references of a probe, or its failure."""
+    try:
+        return await trio.to_thread.run_sync(read_env_file, file) if file else {}
+    except OSError as error:
+        return ProbeResult(f"its secret variables cannot be read: {error}")
+
+
+def _hide(output: bytes, secrets: Mapping[str, str]) -> bytes:
+    """Return `output` without the values, because the result of a probe goes into the cluster's state."""
+    for value in sorted(filter(None, secrets.values()), key=len, reverse=True):
+        output = output.replace(value.encode(), b"***")
+    return output

@@ -92,7 +92,8 @@ def container_spec(
         args=_with_facts(args, facts),
         env={**_run_env(task), **facts, **{name: _with_fact(text, facts) for name, text in container.env.items()}},
         labels={
-            **spec.labels,
+            # The node reads the file that this label names.
+            **{name: text for name, text in spec.labels.items() if name != labels.SECRET_VARIABLES},
             **labels.own_labels(replica.cluster_id, replica.node_id),
             labels.APP: task.app,
             labels.TASK: task.id,

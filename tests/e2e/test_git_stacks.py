@@ -36,6 +36,16 @@ services:
     healthcheck: {test: [CMD, test, -f, /www/word], interval: 2s}
     x-hivemind: {routes: [STACK.test=80]}
 """
+SECRETIVE = f"""
+  cache:
+    image: {BUSYBOX_IMAGE}
+    command: [sh, -c, "echo ${{WORD}} > /told; exec sleep 3600"]
+    stop_signal: SIGKILL
+    labels: {{word: "${{WORD}}"}}
+    healthcheck: {{test: [CMD, grep, -qx, "${{WORD}}", /told], interval: 2s}}
+    configs: [settings]
+configs: {{settings: {{content: "${{WORD}}\\n"}}}}
+"""
 DATABASE = f"""
   db:
     image: {BUSYBOX_IMAGE}
@@ -128,15 +138,26 @@ class Site:
         wait_until(is_everywhere, PATIENCE_S, f"{page!r} at {domain}", errors=(OSError, HTTPException), poll_s=1.0)
 
 
-def test_a_push_is_deployed_and_its_commit_gets_the_status(cluster, server):
+def test_a_push_is_deployed_and_its_commit_gets_the_status(cluster, server, tmp_path):
     site = Site(cluster, server, "news")
-    first = site.repository.push("One", {"compose.yaml": site.compose, "Dockerfile": DOCKERFILE, "page": "one"})
+    files = {"compose.yaml": site.compose + SECRETIVE, "Dockerfile": DOCKERFILE, "page": "one"}
+    first = site.repository.push("One", files)
     source = ["--repository", site.repository.url, "--repository-secret", "token", "--commit-status", "gitea"]
-    site.run("stack", "deploy", "news", *source)
+    site.run("stack", "deploy", "news", *source, "--secret-variable", "WORD=word")
     site.add_webhook()
     site.wait_for_status(first, "success")
     site.wait_for_status(site.repository.push("Two", {"page": "two"}), "success")
     site.wait_for_page("news.test", "two")
+
+    # The secret variable is in its containers, and nowhere else.
+    assert site.fetch(1, "news.test", "/word") == (200, "of-production")
+    inside = cluster.cli(1, "exec", "cache", "-n", "news", "--", "cat", "/told", "/settings")
+    assert inside.stdout == "of-production\n" * 2, inside.stderr
+    site.run("admin", "backup", str(backup := tmp_path / "backup"))
+    files = [backup, *(file for node in cluster.nodes for file in (node.log, *node.data_dir.rglob("*")))]
+    assert [file for file in files if file.is_file() and b"of-production" in file.read_bytes()] == []
+    shown = [site.get(f"/apps/{app}{more}", namespace="news") for app in ("web", "cache") for more in ("", "/history")]
+    assert "of-production" not in str([*shown, site.get("/stacks/news/file"), site.get("/containers")])
 
 
 @pytest.mark.parametrize(

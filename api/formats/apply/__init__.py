@@ -12,6 +12,7 @@ notes.py      what a file asks for and Hivemind does otherwise
 older_mounts.py  the mounts in a cluster with nodes of an older version
 previews.py   what the preview of a pull request gets of its files
 stages.py     what a deploy leaves until its new services are healthy
+substitutions.py  keeps the values of secret variables out of specs
 volume_policies.py  the copies and the failover that a file asks for its volumes
 wanted.py     the objects that a stack or manifests ask for
 """

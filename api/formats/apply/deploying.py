@@ -22,9 +22,11 @@ from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.previews import adapt_to_preview
 from api.formats.apply.stages import Stage, hold_back
+from api.formats.apply.substitutions import Variables, conceal
 from api.formats.apply.volume_policies import note_policies
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
+from api.resources.names import get_read_need
 from api.specs import data_body, image_pins
 from api.specs.anonymous_data import warn_of_loss
 from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
@@ -33,7 +35,14 @@ from api.specs.secret_values import has_value
 from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
 from consensus.commands import SetStackCheckpoint
-from consensus.log.features import ANONYMOUS_VOLUMES, ENDING_APPS, NAMES_PER_NAMESPACE, PROJECT_MOUNTS, WHOLE_DEPLOYS
+from consensus.log.features import (
+    ANONYMOUS_VOLUMES,
+    ENDING_APPS,
+    NAMES_PER_NAMESPACE,
+    PROJECT_MOUNTS,
+    SECRET_REFERENCES,
+    WHOLE_DEPLOYS,
+)
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
@@ -87,6 +96,7 @@ async def deploy(
     namespace: str,
     wanted: Wanted,
     *,
+    secret_variables: Variables,
     owner: Owner | None = None,
     prune: bool = False,
     dry_run: bool = False,
@@ -98,6 +108,7 @@ async def deploy(
 
     `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
     hooks, which a dry run leaves out, may first create what the objects need. `stage`: see `stages`.
+    `secret_variables`: those of the namespace's stack from git, whose values no spec may hold.
 
     Raises:
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
@@ -112,6 +123,7 @@ async def deploy(
     if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
         raise InvalidRequest("; ".join(map(str, refusals)))
 
+    wanted = await _conceal(call, namespace, wanted, secret_variables)
     if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
@@ -206,6 +218,18 @@ async def deploy(
     ]
     of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
     return replace(done, warnings=[*map(str, wanted.notes), *done.warnings, *of_images, *ignored])
+
+
+async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variables) -> Wanted:
+    """Return `wanted` without the values of secret variables, or with a note on why it keeps them."""
+    if not variables:
+        return wanted
+    needs = [Need(Access.OPERATE, "secrets:create"), Need(Access.OPERATE, "secrets:update"), get_read_need("secrets")]
+    lacked = [need.permission for need in needs if not call.identity.reach(need).holds(namespace)]
+    if not lacked and call.state.feature_level >= SECRET_REFERENCES:
+        return await trio.to_thread.run_sync(conceal, wanted, variables)
+    why = f"without the permission {lacked[0]}" if lacked else "until all nodes are upgraded"
+    return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
 
 
 def _list_moved_tags(state: State, stack: str, pins: image_pins.Pins) -> list[str]:

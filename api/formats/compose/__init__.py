@@ -17,6 +17,7 @@ redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects 
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 service.py           turns a service of a compose file into an app
 shared_network.py    joins services that share one network
+stack_variables.py   the variables that the files of a stack from git get
 stored_files.py      the files that a stack was deployed from
 strangers.py         tells apart the projects that share a stack by accident
 traefik.py           reads the labels of Traefik on services of compose files as routes

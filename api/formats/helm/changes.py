@@ -23,6 +23,7 @@ from api.formats.apply.changes import plan_deletions
 from api.formats.apply.deploying import Deployed, DeployedObject, delete, deploy
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
+from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
 from api.formats.helm.keeping import belongs_to, inherit_kept, list_objects_to_keep, plan_marks, select_own_part
 from api.formats.helm.releases import (
@@ -192,10 +193,10 @@ class Change:
     async def _rehearse_hooks(self, group: Sequence[Hook]) -> Deployed:
         hooks = self._translate([hook.document for hook in group]).add_labels({HOOK: self._event})
         hooks = replace(hooks, repeated=frozenset(hooks.jobs))
-        return await deploy(self._call, self.namespace, hooks, owner=self._owner, dry_run=True, follows_hooks=True)
+        return await self._deploy(self._call, hooks, dry_run=True, follows_hooks=True)
 
     async def _rehearse_objects(self) -> Deployed:
-        plan = partial(deploy, self._call, self.namespace, owner=self._owner, dry_run=True)
+        plan = partial(self._deploy, self._call, dry_run=True)
         return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
@@ -251,7 +252,7 @@ class Change:
             progress = self._make_pending_progress(f"hook {names}")
 
             async def create(call: Call, wanted: Wanted = wanted, progress: Progress = progress) -> None:
-                await deploy(call, self.namespace, wanted, owner=self._owner, more=self._plan_record(progress))
+                await self._deploy(call, wanted, more=self._plan_record(progress))
 
             await self._run_step(progress, create)
             for hook in group:
@@ -290,7 +291,7 @@ class Change:
         async def install(call: Call) -> None:
             state = call.state
             more = {**self._plan_hook_deletion(finished, "hook-succeeded", wanted), **self._plan_record(progress)}
-            done = await deploy(call, self.namespace, wanted, owner=self._owner, prune=True, more=more)
+            done = await self._deploy(call, wanted, prune=True, more=more)
             self.objects = done.objects
             self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._warn_of_replaced(state)]))
 
@@ -397,6 +398,10 @@ class Change:
     @property
     def _failed_before(self) -> frozenset[int]:
         return frozenset() if self._before is None else self._present.next(self._before.version).failed
+
+    async def _deploy(self, call: Call, wanted: Wanted, **options: Any) -> Deployed:
+        variables = list_secret_variables(call, self.namespace)
+        return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
 
     def _plan_record(self, progress: Progress) -> dict[str, Operation]:
         secret = self._find_secret(self._call.state)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
+from api.formats.apply.substitutions import SHORTEST
 from api.formats.kubernetes.manifests import Document
 from api.http.errors import InvalidRequest
 from consensus.model.container import HIDDEN
@@ -52,9 +54,26 @@ def hide_in_object(document: Document, secrets: Collection[str]) -> dict[str, An
 
 
 def hide_in_text(text: str, secrets: Collection[str]) -> str:
-    for secret in sorted((each for each in secrets if len(each) >= _SHORTEST_PART), key=len, reverse=True):
-        text = text.replace(secret, HIDDEN)
-    return text
+    """Return `text` without `secrets`, also in base64. A short one is hidden only where it stands as a word."""
+    spellings = {form for each in secrets for form in (each, base64.b64encode(each.encode()).decode())}
+    patterns = [
+        re.escape(each) if len(each) >= _SHORTEST_PART else rf"(?<![\w.-]){re.escape(each)}(?![\w-])"
+        for each in sorted(spellings, key=len, reverse=True)
+        if len(each) >= SHORTEST
+    ]
+    return re.sub("|".join(patterns), HIDDEN, text) if patterns else text
+
+
+def hide_everywhere(value: Any, secrets: Collection[str], *, whole: bool = False) -> Any:
+    """Return a document without `secrets` in its texts. `whole` replaces all of such a text, for `restore_hidden`."""
+    if isinstance(value, dict):
+        return {key: hide_everywhere(item, secrets, whole=whole) for key, item in value.items()}
+    if isinstance(value, list):
+        return [hide_everywhere(item, secrets, whole=whole) for item in value]
+    if not (secrets and isinstance(value, str)):
+        return value
+    hidden = hide_in_text(value, secrets)
+    return HIDDEN if whole and hidden != value else hidden
 
 
 def hide_in_values(values: Any, secrets: Collection[str]) -> Any:

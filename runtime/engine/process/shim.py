@@ -377,7 +377,7 @@ def shim(folder: str, ready_fd: int) -> None:
     if run.get("env_file"):
         # These values are secret, so they are only in this file, which is in memory.
         with open(run["env_file"]) as file:
-            run["env"].update(json.load(file))
+            fill_in(run, json.load(file))
     libc = ctypes.CDLL(None)
     libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     wake_read, wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -403,6 +403,23 @@ def shim(folder: str, ready_fd: int) -> None:
         "error": "more processes than its limit" if killed == "pids" else "",
     }
     write_json(os.path.join(folder, "exit.json"), end)
+
+
+def fill_in(run: dict[str, Any], secrets: dict[str, str]) -> None:
+    """Give `run` its secret variables, and expand its references as `consensus.model.secret_references` does.
+
+    This program imports nothing of the daemon, and `re` only if there are references.
+    """
+
+    def expand(text: str) -> str:
+        if "$(HIVEMIND_SECRET_" not in text:
+            return text
+        import re
+
+        return re.sub(r"\$\((HIVEMIND_SECRET_\w+)\)", lambda found: secrets.get(found[1], found[0]), text)
+
+    run["argv"] = [expand(word) for word in run["argv"]]
+    run["env"] = {**{name: expand(text) for name, text in run["env"].items()}, **secrets}
 
 
 def main(folder: str) -> int:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from runtime.engine.base import ContainerSpec, ContainerState, ContainerStatus
-from runtime.engine.env_file import read_env_file
+from runtime.engine.env_file import merge_env, read_env_file
 from runtime.engine.process.identity import ProcessIdentity
 from runtime.engine.process.ports import has_address
 
@@ -62,7 +62,7 @@ class TaskRun(Struct, frozen=True, kw_only=True):
     @property
     def whole_env(self) -> dict[str, str]:
         """All variables of the process. Raises OSError."""
-        return {**self.env, **read_env_file(self.env_file)}
+        return merge_env(self.env, read_env_file(self.env_file))
 
     @property
     def address(self) -> str | None:

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from api.formats.compose.stack_variables import read_variables
 from consensus.log.features import LEVEL
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.node import stack_deploys
-from hivemind.node.stack_variables import read_variables
 from runtime.backoff import Backoff
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.progress import Progress

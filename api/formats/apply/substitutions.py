@@ -1,0 +1,145 @@
+"""Keeps the values of secret variables out of specs, where viewers, histories, the log and backups would have them.
+
+The files have got the values before the API sees them. Each value moves into a secret, and a reference takes its place:
+see `consensus.model.secret_references`. Pure.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import ComposeContent, Wanted
+from consensus.model.app_spec import AppSpec
+from consensus.model.container_settings import ContainerSettings
+from consensus.model.job import JobSpec
+from consensus.model.mounts import DataMount
+from consensus.model.secret_references import PREFIX, REFERENCE, expand
+from consensus.model.workload import WorkloadSpec
+
+SHORTEST = 4
+"""A shorter value is in too many texts by chance. The logs of runs have the same limit."""
+_SHORTEST_NOTED = 8
+"""Files of variables also hold names, tags and ports, about which nobody needs a warning."""
+_FILLED_IN = frozenset({
+    "command", "args", "entrypoint", "env", "labels", "health_check", "startup_check", "readiness_check", "post_start",
+    "pre_stop", "http", "path", "headers", "update_strategy", "hooks", "pre", "post", "rollback",
+})  # fmt: skip
+"""The fields in which nodes expand references, with the fields that lead to them."""
+_OWN_LABELS = "hivemind."
+C = TypeVar("C", bound=ContainerSettings)
+W = TypeVar("W", AppSpec, JobSpec)
+Variables = Sequence[tuple[str, str]]
+
+
+def name_references(variables: Variables) -> dict[str, str]:
+    """Return the values that are worth hiding, by the names of their references. The first of a name gets that name."""
+    values: dict[str, str] = {}
+    for name, value in variables:
+        if len(value) >= SHORTEST and "\0" not in value:
+            first = PREFIX + re.sub(r"\W", "_", name, flags=re.ASCII)
+            values[first if first not in values else f"{first}_{len(values)}"] = value
+    return values
+
+
+def conceal(wanted: Wanted, variables: Variables) -> Wanted:
+    """Return `wanted` with references for the values of `variables`, and with the secrets that hold them.
+
+    A config file with such a value becomes a secret. Notes name the fields that cannot hide one.
+    """
+    values = name_references(variables)
+    if not values:
+        return wanted
+    names = {value: name for name, value in reversed(values.items())}
+    # A reference in the files stays whole, although its name may contain a value.
+    pattern = re.compile("|".join([REFERENCE.pattern, *map(re.escape, sorted(names, key=len, reverse=True))]))
+
+    def hide(text: str) -> str:
+        return pattern.sub(lambda found: found[0] if found[1] else f"$({names[found[0]]})", text)
+
+    def fill(content: ComposeContent) -> ComposeContent:
+        is_text = content.content is not None and content.encoding == "text"
+        return replace(content, content=expand(content.content or "", values)) if is_text else content
+
+    configs = {name: fill(content) for name, content in wanted.configs.items()}
+    moved = {name: _name_secret("config", name) for name, each in configs.items() if _holds(each, names)}
+    used: set[str] = set()
+
+    def convert(container: C) -> C:
+        referred: set[str] = set()
+
+        def refer(text: str) -> str:
+            hidden = hide(text)
+            referred.update(name for name in REFERENCE.findall(hidden) if name in values)
+            return hidden
+
+        container = _map_texts(container, refer)
+        used.update(referred)
+        mounts = [DataMount(name=_name_secret("variable", name), env=name) for name in sorted(referred)]
+        mounts += [_move(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
+        left = [mount for mount in container.configs if mount.name not in moved]
+        return replace(container, secrets=[*container.secrets, *mounts], configs=left) if mounts else container
+
+    def convert_all(specs: Mapping[str, W]) -> dict[str, W]:
+        return {name: convert(spec).with_sides(convert) for name, spec in specs.items()}
+
+    apps, jobs = convert_all(wanted.apps), convert_all(wanted.jobs)
+    secrets = {
+        **{name: fill(content) for name, content in wanted.secrets.items()},
+        **{_name_secret("variable", name): ComposeContent(content=values[name]) for name in sorted(used)},
+        **{secret: replace(configs[name], name=None) for name, secret in moved.items()},
+    }
+    notes = [note for spec in (*apps.values(), *jobs.values()) for note in _note_shown(spec, values)]
+    kept = {name: content for name, content in configs.items() if name not in moved}
+    return replace(wanted, apps=apps, jobs=jobs, secrets=secrets, configs=kept, notes=(*wanted.notes, *notes))
+
+
+def _holds(content: ComposeContent, names: Mapping[str, str]) -> bool:
+    """Return whether a config file has a secret value. Only texts get variables."""
+    return content.encoding == "text" and any(value in (content.content or "") for value in names)
+
+
+def _name_secret(kind: str, name: str) -> str:
+    """Return a valid name of a secret. The hash tells names apart that differ only in case, or at their ends."""
+    word = re.sub(r"[^a-z0-9]+", "-", name.removeprefix(PREFIX).lower())[:40].strip("-")
+    return f"{kind}.{word}-{hashlib.sha256(name.encode()).hexdigest()[:6]}"
+
+
+def _move(mount: DataMount, secret: str) -> DataMount:
+    """Return the mount of a config file as that of a secret at the same place."""
+    return replace(mount, name=secret, target=None if mount.env else mount.path("config"))
+
+
+def _map_texts(value: Any, change: Callable[[str], str]) -> Any:
+    """Return `value` with the result of `change` for each text in which nodes expand references."""
+    match value:
+        case str():
+            return change(value)
+        case list():
+            return [_map_texts(item, change) for item in value]
+        case dict():
+            return {
+                key: item if key.startswith(_OWN_LABELS) else _map_texts(item, change) for key, item in value.items()
+            }
+        case Struct():
+            names = _FILLED_IN.intersection(value.__struct_fields__)
+            return replace(value, **{name: _map_texts(getattr(value, name), change) for name in names})
+    return value
+
+
+def _note_shown(spec: WorkloadSpec, values: Mapping[str, str]) -> Iterator[Note]:
+    for field, content in msgspec.to_builtins(spec).items():
+        text = msgspec.json.encode(content).decode() if field not in ("name", "namespace", "secrets", "labels") else ""
+        for name, value in values.items():
+            if len(value) >= _SHORTEST_NOTED and msgspec.json.encode(value).decode()[1:-1] in text:
+                variable = name.removeprefix(PREFIX)
+                yield Note(
+                    f"{spec.name}: {field}", f"shows the secret variable {variable} to all who may see the stack"
+                )
