@@ -295,6 +295,7 @@ class Deps(Struct, frozen=True, kw_only=True):
         previous_token_key: returns the key before the last rotation while tokens that it signed are valid, else None.
         seal: encrypts secrets for the members of the cluster before they enter the replicated state.
         unseal: decrypts what `seal` has encrypted. Raises CryptoError if this node lacks the key.
+        rotate_ca: replaces the cluster's CA, and returns the new one's fingerprint. Raises KeyRoundRefused.
         rotate_member_key: replaces the key that encrypts all secrets, and returns the new one's fingerprint. Raises
             KeyRoundRefused.
         fingerprint_key: returns a secret that is always the same on all nodes, for fingerprints of requests.
@@ -334,6 +335,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     passwords: PasswordHasher
     secret_values: SecretValues
     certificates: CertificateUploads
+    rotate_ca: Callable[[], Awaitable[str]]
     rotate_member_key: Callable[[], Awaitable[str]]
     token_key: Callable[[], bytes]
     join_token: Callable[[], Awaitable[str]]

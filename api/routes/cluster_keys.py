@@ -1,4 +1,4 @@
-"""The keys that encrypt gossip, and the one that encrypts secrets. Changes need no restart."""
+"""The keys that encrypt gossip, the one that encrypts secrets, and the CA's. Changes need no restart."""
 
 from __future__ import annotations
 
@@ -122,6 +122,13 @@ async def rotate_secrets_key(call: Call) -> Response:
     return Response(KeyAnswer(fingerprint=fingerprint, message="Secrets are encrypted with the new key"))
 
 
+async def rotate_ca(call: Call) -> Response:
+    """Replace the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work."""
+    fingerprint = await call.deps.rotate_ca()
+    call.note(f"CA {fingerprint}")
+    return Response(KeyAnswer(fingerprint=fingerprint, message="All nodes accept only the new CA"))
+
+
 ROUTES = (
     Route(
         method="GET",
@@ -166,6 +173,15 @@ ROUTES = (
         access=Access.ADMIN,
         permission="cluster:update",
         handler=rotate_keys,
+        answer=KeyAnswer,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/cluster/rotate-ca",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=rotate_ca,
         answer=KeyAnswer,
         replicated=False,
     ),

@@ -151,7 +151,8 @@ async def lock_out_node(call: Call) -> Response:
     await lock_out(call, node_id)
     message = (
         "Node removed successfully. The join token and the keys of gossip, secrets and logins were replaced: log in"
-        f" again{', and give the secrets new values' if call.state.secrets else ''}"
+        f" again{', and give the secrets new values' if call.state.secrets else ''}. The machine still has"
+        " the key of the CA, which `hivemind cluster rotate-ca` replaces"
     )
     return Response(Message(id=node_id, message=message))
 

@@ -5,7 +5,14 @@ from __future__ import annotations
 import msgspec
 
 from consensus.apply.draft import Draft
-from consensus.commands import FoundCluster, RaiseFeatureLevel, RotateJoinSecret, RotateMemberKey, RotateTokenKey
+from consensus.commands import (
+    FoundCluster,
+    RaiseFeatureLevel,
+    RotateJoinSecret,
+    RotateMemberKey,
+    RotateTokenKey,
+    StepCaRotation,
+)
 from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
@@ -72,6 +79,26 @@ def rotate_member_key(draft: Draft, command: RotateMemberKey) -> AnyOutcome:
     # The newest key seals new values, so its time must be the latest, whatever the proposer's clock says.
     latest_s = max((key.created_at_s for key in draft.state.data_keys.values()), default=0.0)
     draft.put(msgspec.structs.replace(command.data_key, created_at_s=max(draft.time_s, latest_s + 1.0)))
+    return Done()
+
+
+def step_ca_rotation(draft: Draft, command: StepCaRotation) -> AnyOutcome:
+    cluster = draft.state.cluster
+    if cluster is None or (cluster.ca_step + 1, cluster.ca_key_sealed) != (command.rotation.step, command.in_place_of):
+        return conflict("the cluster's keys were changed meanwhile")
+    if others := sorted(set(draft.state.nodes) - set(command.ready)):
+        return conflict(f"node {others[0]} has joined meanwhile")
+    draft.put_cluster(
+        msgspec.structs.replace(
+            cluster,
+            ca_certificate_pem=command.certificate_pem,
+            ca_key_sealed=command.key_sealed,
+            ca_rotation=command.rotation,
+        )
+    )
+    for _, row in sorted(draft.state.certificates.items()) if command.rotation.is_done else ():
+        if row.source == "cluster":
+            draft.put(msgspec.structs.replace(row, renewal_asked=True))
     return Done()
 
 

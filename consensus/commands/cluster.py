@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.cluster import Cluster
+from consensus.model.cluster import CaRotation, Cluster
 from consensus.model.secret import DataKey
 from consensus.model.user import User
 
@@ -35,6 +35,22 @@ class RotateMemberKey(Command, frozen=True):
 
     successors: dict[bytes, bytes]
     data_key: DataKey
+
+
+class StepCaRotation(Command, frozen=True, kw_only=True):
+    """Takes the next step of the rotation of the CA.
+
+    Attributes:
+        certificate_pem, key_sealed: of the CA that signs from now on.
+        in_place_of: the CA's sealed key that the proposer has seen. Refused if the member key was replaced since.
+        ready: the nodes that have taken the previous step. Refused if the cluster has others.
+    """
+
+    rotation: CaRotation
+    certificate_pem: bytes
+    key_sealed: bytes
+    in_place_of: bytes
+    ready: list[str]
 
 
 class RotateTokenKey(Command, frozen=True):

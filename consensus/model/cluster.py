@@ -7,6 +7,45 @@ from msgspec import Struct, field
 from consensus.model.network import Network
 
 
+class CaLink(Struct, frozen=True, kw_only=True):
+    """An earlier CA, and its certificate for the key of its successor, by which its clients accept the successor."""
+
+    earlier_pem: bytes
+    cross_pem: bytes
+
+
+class NextCa(Struct, frozen=True, kw_only=True):
+    """A CA that all nodes are to trust before it signs anything."""
+
+    certificate_pem: bytes
+    key_sealed: bytes
+    cross_pem: bytes
+
+
+class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The rotations of a cluster's CA. Each takes three steps: trust the next CA, sign by it, refuse the earlier one.
+
+    Attributes:
+        step: counts the steps of all rotations.
+        links: the newest first.
+        lasting_key_sealed: the secret that was made from the first CA's key. The secrets of webhooks depend on it.
+    """
+
+    step: int
+    lasting_key_sealed: bytes
+    next: NextCa | None = None
+    links: tuple[CaLink, ...] = ()
+
+    @property
+    def is_done(self) -> bool:
+        return self.step % 3 == 0
+
+    @property
+    def trusts_earlier(self) -> bool:
+        """Whether nodes may still have certificates of the CA before the present one."""
+        return self.step % 3 == 2
+
+
 class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The identity and secrets of the cluster. Times are Unix time.
 
@@ -38,3 +77,30 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     network: Network = Network()
     earlier_ids: tuple[str, ...] = ()
     unguarded: dict[str, float] = field(default_factory=dict)
+    ca_rotation: CaRotation | None = None
+
+    @property
+    def ca_step(self) -> int:
+        return 0 if self.ca_rotation is None else self.ca_rotation.step
+
+    @property
+    def trusted_ca_pems(self) -> tuple[str, ...]:
+        """The CAs whose certificates nodes accept from each other, the present one first."""
+        rotation, pems = self.ca_rotation, [self.ca_certificate_pem]
+        if rotation is not None and rotation.next is not None:
+            pems.append(rotation.next.certificate_pem)
+        elif rotation is not None and rotation.trusts_earlier:
+            pems.append(rotation.links[0].earlier_pem)
+        return tuple(pem.decode() for pem in pems)
+
+    @property
+    def ca_chain_pem(self) -> str:
+        """What follows a server's certificate, so that the clients of earlier CAs accept it, too.
+
+        It ends with the CA that clients are to pin. That is the new one only when all nodes have its certificates.
+        """
+        rotation = self.ca_rotation
+        links = () if rotation is None else rotation.links
+        newest = () if rotation is not None and rotation.trusts_earlier else (self.ca_certificate_pem,)
+        crosses, earlier = (link.cross_pem for link in links), (link.earlier_pem for link in reversed(links))
+        return b"".join((*crosses, *earlier, *newest)).decode()

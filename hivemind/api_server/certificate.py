@@ -41,8 +41,11 @@ def names_of(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys([node_id, *hosts, "localhost", *known, "127.0.0.1", "::1", API_NAME]))
 
 
-def still_good(files: CertificateFiles, ca_pem: str, names: Iterable[str], *, now: datetime) -> bool:
-    """Whether the files have a certificate of this CA for these names, with its key, that need not be renewed yet."""
+def still_good(files: CertificateFiles, chain_pem: str | None, names: Iterable[str], *, now: datetime) -> bool:
+    """Whether the files have a certificate for these names, with its key, that need not be renewed yet.
+
+    `chain_pem` is what must follow it; None for any chain.
+    """
     try:
         certificate, *issuers = x509.load_pem_x509_certificates(files.certificate.read_bytes())
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -53,14 +56,19 @@ def still_good(files: CertificateFiles, ca_pem: str, names: Iterable[str], *, no
     return (
         key is not None
         and key.public_key() == certificate.public_key()
-        and issuers == [x509.load_pem_x509_certificate(ca_pem.encode())]
+        and (chain_pem is None or issuers == x509.load_pem_x509_certificates(chain_pem.encode()))
         and covered >= set(names)
         and certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc - RENEW_BEFORE
     )
 
 
-def write(files: CertificateFiles, ca: ClusterCA, names: tuple[str, ...], *, now: datetime) -> None:
-    """Write a certificate for `names`, atomically. An existing key stays, because install commands pin it."""
+def write(
+    files: CertificateFiles, ca: ClusterCA, names: tuple[str, ...], *, now: datetime, chain_pem: str = ""
+) -> None:
+    """Write a certificate for `names`, atomically. An existing key stays, because install commands pin it.
+
+    `chain_pem` follows it; by default the CA.
+    """
     key = _read_key(files.key)
     if key is None:
         key = ec.generate_private_key(ec.SECP256R1())
@@ -70,7 +78,8 @@ def write(files: CertificateFiles, ca: ClusterCA, names: tuple[str, ...], *, now
         files.key.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         durable.write(files.key, key_pem)
     certificate = signed(ca, key.public_key(), names, now, clock_skew=timedelta(seconds=CLOCK_SKEW_S))
-    durable.write(files.certificate, certificate.public_bytes(serialization.Encoding.PEM) + ca.certificate_pem.encode())
+    chain = (chain_pem or ca.certificate_pem).encode()
+    durable.write(files.certificate, certificate.public_bytes(serialization.Encoding.PEM) + chain)
 
 
 def public_key_pin(certificate_file: Path) -> str:

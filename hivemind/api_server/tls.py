@@ -9,6 +9,7 @@ from pathlib import Path
 import structlog
 import trio
 
+from consensus.model.cluster import Cluster
 from consensus.replica.state_machine import StateMachine
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
@@ -121,7 +122,8 @@ class ApiCertificates:
         self._node_id = identity.node_id
         self._own_addresses = config.advertise, config.bind
         self._floating = AddressChanges(fsm)
-        self._ca_pem = identity.ca_pems[0]
+        self._identity = identity
+        self._renewing = trio.Lock()
         self._fsm = fsm
         self._member_keys = member_keys
         self._client_ca = config.tls_client_ca
@@ -144,7 +146,7 @@ class ApiCertificates:
             await trio.to_thread.run_sync(self._given.load)
             parts.append(Part("tls-files", self._given.run, optional=False))
         elif self._waits:
-            await self._renew()
+            await self.renew()
         if self._client_ca is not None:
             parts.append(Part("tls-client-ca", self._follow_client_ca, optional=False))
         return parts
@@ -170,24 +172,34 @@ class ApiCertificates:
     async def _keep_own(self) -> None:
         while True:
             changed = self._floating.watch()
-            await self._renew()
+            await self.renew()
             with trio.move_on_after(OWN_LOOK_S):
                 await changed.wait()
 
-    async def _renew(self) -> None:
+    async def renew(self) -> None:
         """Return when the node has a valid certificate. A new one needs the CA's key, from this node's replica."""
-        names = certificate.names_of(self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)])
-        if not await trio.to_thread.run_sync(self._is_good, names):
-            while (cluster := self._fsm.state.cluster) is None:
-                await self._fsm.watch.wait_past(self._fsm.watch.index)
-            ca_pem = cluster.ca_certificate_pem.decode()
-            await trio.to_thread.run_sync(self._write, ca_pem, cluster.ca_key_sealed, names)
-        await trio.to_thread.run_sync(self._own.load)
-        self._has_own.set()
+        async with self._renewing:
+            names = certificate.names_of(self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)])
+            if not await trio.to_thread.run_sync(self._is_good, self._find_cluster(), names):
+                while (cluster := self._find_cluster()) is None:
+                    await self._fsm.watch.wait_past(self._fsm.watch.index)
+                await trio.to_thread.run_sync(self._write, cluster, names)
+            await trio.to_thread.run_sync(self._own.load)
+            self._has_own.set()
 
-    def _is_good(self, names: tuple[str, ...]) -> bool:
-        return certificate.still_good(self._files, self._ca_pem, names, now=certificate.utc_now())
+    def _find_cluster(self) -> Cluster | None:
+        """Return None while the replica is behind the node's identity, as after a start, and may name an earlier CA."""
+        cluster = self._fsm.state.cluster
+        return cluster if cluster is not None and cluster.ca_step >= self._identity.ca_step else None
 
-    def _write(self, ca_pem: str, sealed_key: bytes, names: tuple[str, ...]) -> None:
-        ca = ClusterCA.unseal(ca_pem, sealed_key, *self._member_keys.all)
-        certificate.write(self._files, ca, names, now=certificate.utc_now())
+    def _is_good(self, cluster: Cluster | None, names: tuple[str, ...]) -> bool:
+        if cluster is not None:
+            chain_pem: str | None = cluster.ca_chain_pem
+        else:
+            # Only the replica knows the chain of a CA that has been rotated.
+            chain_pem = None if self._identity.ca_step else self._identity.ca_pems[0]
+        return certificate.still_good(self._files, chain_pem, names, now=certificate.utc_now())
+
+    def _write(self, cluster: Cluster, names: tuple[str, ...]) -> None:
+        ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *self._member_keys.all)
+        certificate.write(self._files, ca, names, now=certificate.utc_now(), chain_pem=cluster.ca_chain_pem)

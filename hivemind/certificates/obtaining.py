@@ -293,7 +293,8 @@ class CertificateKeeper:
         ca = self._sources.ca()
         certificate = signed(ca, key.public_key(), [short(name)], now)
         chain = certificate.public_bytes(serialization.Encoding.PEM).decode()
-        await self._issue(name, "cluster", chain, key)
+        cluster = self._fsm.state.cluster
+        await self._issue(name, "cluster", chain + ("" if cluster is None else cluster.ca_chain_pem), key)
 
     async def _issue(
         self, name: str, source: Source, chain: str, key: ec.EllipticCurvePrivateKey, directory: str = ""

@@ -159,9 +159,15 @@ def _ordered(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -
                 f"the certificate of {name_of(chain[-1].issuer)!r} in it has not signed that of {_subject(chain[-1])}"
             )
             raise Unusable("certificate", f"{reason}: it is another one of the same name, or damaged")
-        if above is None or above in chain or above.issuer == above.subject:
+        if above is None or above in chain or _is_root(above, certificates):
             return chain
         chain.append(above)
+
+
+def _is_root(certificate: x509.Certificate, certificates: Sequence[x509.Certificate]) -> bool:
+    """A CA whose key was replaced also has a certificate of its own name, which its earlier key has signed."""
+    others = (one for one in certificates if one.public_key() != certificate.public_key())
+    return certificate.issuer == certificate.subject and not any(_has_signed(one, certificate) for one in others)
 
 
 def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:

@@ -10,7 +10,7 @@ import base64
 import re
 import socket
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -23,10 +23,64 @@ FINGERPRINT = re.compile(r"[a-z2-7]{52}")
 _TIMEOUT_S = 5.0
 
 
+_successors: dict[bytes, str] = {}
+"""By a pinned CA (DER), the CA that its cluster has rotated to (PEM). This process accepts the earlier one no more."""
+_followers: list[Callable[[str, str], None]] = []
+
+
+def on_rotation(follow: Callable[[str, str], None]) -> None:
+    """Call `follow` with a pinned CA and its successor (both PEM), when a node shows that its cluster has a new CA."""
+    if follow not in _followers:
+        _followers.append(follow)
+
+
+def find_newest(ca: str) -> str:
+    """Return the CA (PEM) that this process has seen to follow `ca`; else `ca` itself."""
+    successor = _successors.get(ssl.PEM_cert_to_DER_cert(ca.strip())) if _successors else None
+    return ca if successor is None else find_newest(successor)
+
+
+def _note_chain(tls: ssl.SSLSocket | ssl.SSLObject) -> None:
+    """Follow a rotation. After it, the chain of a verified node has the pinned CA, and ends with the new one."""
+    context = tls.context
+    if not isinstance(context, _PinnedContext) or context.ca is None or len(chain := _chain(tls)) <= 2:
+        return
+    for pinned in context.get_ca_certs(binary_form=True):
+        if pinned in chain[1:-1] and pinned != chain[-1] and pinned not in _successors:
+            _successors[pinned] = successor = ssl.DER_cert_to_PEM_cert(chain[-1])
+            for follow in _followers:
+                follow(context.ca, successor)
+
+
+class _PinnedSocket(ssl.SSLSocket):
+    def do_handshake(self, block: bool = False) -> None:
+        super().do_handshake(block)
+        _note_chain(self)
+
+
+class _PinnedObject(ssl.SSLObject):
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        _note_chain(self)
+
+
 class _PinnedContext(ssl.SSLContext):
-    """Asks for `API_NAME` and verifies it, whichever host the HTTP library names."""
+    """Asks for `API_NAME` and verifies it, whichever host the HTTP library names. `ca` is the pin, in PEM."""
+
+    sslsocket_class = _PinnedSocket
+    sslobject_class = _PinnedObject
+    ca: str | None = None
+
+    def _find_successor(self) -> ssl.SSLContext | None:
+        """A context cannot forget a CA, so another one makes the connections after a rotation."""
+        if not _successors or self.ca is None:
+            return None
+        newer = (_successors.get(pinned) for pinned in self.get_ca_certs(binary_form=True))
+        return next((pinned_context(ca) for ca in newer if ca is not None), None)
 
     def wrap_socket(self, sock: socket.socket, *args: Any, **options: Any) -> ssl.SSLSocket:
+        if (successor := self._find_successor()) is not None:
+            return successor.wrap_socket(sock, *args, **options)
         # As bytes, since Python imports its tables for international names for any text.
         return super().wrap_socket(sock, *args, **{**options, "server_hostname": API_NAME.encode()})
 
@@ -38,16 +92,18 @@ class _PinnedContext(ssl.SSLContext):
         server_hostname: str | bytes | None = None,
         session: ssl.SSLSession | None = None,
     ) -> ssl.SSLObject:
+        if (successor := self._find_successor()) is not None:
+            return successor.wrap_bio(incoming, outgoing, server_side)
         return super().wrap_bio(incoming, outgoing, server_side, API_NAME.encode(), session)
 
 
 def pinned_context(ca: str) -> ssl.SSLContext:
     """A TLS context that accepts only the nodes of the cluster whose CA certificate (PEM) is `ca`.
 
-    Raises ClientError if `ca` is no certificate.
+    It follows when the cluster rotates its CA. Raises ClientError if `ca` is no certificate.
     """
     context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.hostname_checks_common_name = False
+    context.hostname_checks_common_name, context.ca = False, ca
     try:
         context.load_verify_locations(cadata=ca)
     except (ssl.SSLError, ValueError, TypeError) as error:
@@ -92,13 +148,14 @@ def _fetch_ca(servers: Sequence[str], expected: str) -> str:
     problems: list[ServerUnreachable] = []
     for server in servers:
         try:
-            ca = offered_ca(server)
+            offered = _list_offered(server)
         except ServerUnreachable as error:
             problems.append(error)
             continue
-        if ca is not None and fingerprint(ca) == expected:
+        # After a rotation, the earlier CAs vouch for the new one.
+        if (ca := next((each for each in offered if fingerprint(each) == expected), None)) is not None:
             return ca
-        found = "no TLS with a cluster's CA" if ca is None else f"the CA {fingerprint(ca)}"
+        found = f"the CA {fingerprint(offered[-1])}" if offered else "no TLS with a cluster's CA"
         problems.insert(0, UntrustedServer(f"{server}: expected the CA {expected}, but it has {found}"))
     raise problems[0]
 
@@ -109,6 +166,11 @@ def offered_ca(server: str) -> str | None:
     Returns None if the server speaks no TLS, or has another kind of certificate, as a reverse proxy does. Raises
     ServerUnreachable.
     """
+    return next(reversed(_list_offered(server)), None)
+
+
+def _list_offered(server: str) -> list[str]:
+    """Return the certificates (PEM) that follow that of a node's API; none for other servers."""
     context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
@@ -117,10 +179,10 @@ def offered_ca(server: str) -> str | None:
                 with context.wrap_socket(connection) as tls:
                     chain = _chain(tls)
             except (ssl.SSLError, ConnectionError):
-                return None
+                return []
     except (OSError, ValueError) as error:
         raise ServerUnreachable(f"{server}: {error}", refused=True) from error
-    return ssl.DER_cert_to_PEM_cert(chain[-1]) if len(chain) == 2 and API_NAME.encode() in chain[0] else None
+    return [ssl.DER_cert_to_PEM_cert(each) for each in chain[1:]] if chain and API_NAME.encode() in chain[0] else []
 
 
 def accepts(context: ssl.SSLContext, server: str) -> bool:

@@ -5,6 +5,7 @@ gossip_keys.py      the keys that seal gossip
 token_keys.py       the keys that sign the API's tokens
 password_reset.py   a new password for an admin who has forgotten it
 member_key_rotation.py  replaces the member key of all nodes
+ca_rotation.py      replaces the cluster's CA
 mount_passwords.py  encrypts the passwords of volumes that earlier versions have stored
 sealing.py          encryption of secrets in the replicated state
 registry_logins.py  logins to image registries, from secrets and credential helpers

@@ -61,7 +61,7 @@ class Renewal:
         while True:
             cluster, identity, now_s = self._fsm.state.cluster, self._keeper.identity, self._now_s()
             is_due = identity.is_early(now_s) or (identity.renew_due(now_s) and self._is_reliable())
-            if cluster is not None and is_due:
+            if cluster is not None and is_due and cluster.ca_step == identity.ca_step:
                 try:
                     await self.renew(cluster)
                 except (CertificateInvalid, OSError) as error:

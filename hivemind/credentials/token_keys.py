@@ -48,8 +48,11 @@ class TokenKeys:
         return self._unseal(sealed)
 
     def of_fingerprints(self) -> bytes:
-        """A secret that never changes, made from the CA's key."""
-        return hashlib.blake2b(self._unseal(self._cluster().ca_key_sealed), person=b"fingerprints").digest()
+        """A secret that never changes, made from the first CA's key."""
+        cluster = self._cluster()
+        if cluster.ca_rotation is not None:
+            return self._unseal(cluster.ca_rotation.lasting_key_sealed)
+        return derive_lasting_key(self._unseal(cluster.ca_key_sealed))
 
     def _unseal(self, sealed: bytes) -> bytes:
         plain = self._unsealed.get(sealed)
@@ -61,6 +64,10 @@ class TokenKeys:
             except CryptoError as error:
                 raise Unavailable("this node has not received the cluster's new key yet") from error
         return plain
+
+
+def derive_lasting_key(ca_key_pem: bytes) -> bytes:
+    return hashlib.blake2b(ca_key_pem, person=b"fingerprints").digest()
 
 
 def is_due(cluster: Cluster, now_s: float, lifetime_s: float) -> bool:

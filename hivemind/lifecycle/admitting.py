@@ -91,11 +91,14 @@ class Admissions:
         if token is not None:
             await self._propose(UseJoinToken(token.id, asked.node_id), asked.node_id)
         await self._agree(asked)
+        if (now := self._fsm.state.cluster) is not None and now.ca_step != cluster.ca_step:
+            raise PeerRefusal("unavailable", "the cluster's CA is being replaced")
         log.info("node_admitted", node=asked.node_id, address=address)
         admission = Admission(
             cluster_id=cluster.id,
             certificate_pem=certificate_pem,
-            ca_pems=identity.ca_pems,
+            ca_pems=cluster.trusted_ca_pems,
+            ca_step=cluster.ca_step,
             member_key=identity.member_key,
             other_member_keys=identity.other_member_keys,
             keyring=identity.keyring,

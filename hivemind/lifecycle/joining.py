@@ -40,6 +40,7 @@ class Admission(Struct, frozen=True):
     voters: list[str]
     peers: list[tuple[str, str, int]]
     other_member_keys: tuple[bytes, ...] = ()
+    ca_step: int = 0
 
 
 async def join_cluster(
@@ -81,6 +82,7 @@ async def join_cluster(
                     key_pem=key_pem,
                     certificate_pem=admission.certificate_pem,
                     ca_pems=admission.ca_pems,
+                    ca_step=admission.ca_step,
                     member_key=admission.member_key,
                     other_member_keys=admission.other_member_keys,
                     keyring=admission.keyring,

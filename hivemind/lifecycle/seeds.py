@@ -87,4 +87,7 @@ def _names_another_cluster(token: str | None, identity: Identity) -> bool:
         named = parse_token(token or "").fingerprint
     except TokenInvalid:
         return False
-    return named not in {fingerprint(load_certificate(pem)) for pem in identity.ca_pems}
+    return named not in {
+        *identity.earlier_fingerprints,
+        *(fingerprint(load_certificate(pem)) for pem in identity.ca_pems),
+    }

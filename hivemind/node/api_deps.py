@@ -73,6 +73,7 @@ def make_api_deps(
         passwords=core.passwords,
         secret_values=keys.secret_values,
         certificates=certificates,
+        rotate_ca=keys.ca_rotator.rotate,
         rotate_member_key=keys.member_key_rotation.rotate,
         token_key=token_keys.current,
         previous_token_key=token_keys.previous,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from consensus import clock
+from hivemind.credentials.ca_rotation import CaRotator
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.mount_passwords import MountPasswordSealer
@@ -21,6 +22,7 @@ class KeyParts:
         config, fsm, channel = core.config, core.fsm, core.channel
         self.member_keys = member_keys = MemberKeys(lambda: core.identity_keeper.identity.member_keys)
         self.member_key_rotation = MemberKeyRotation(core.identity_keeper, fsm, core.proposer, channel, clock.now_s)
+        self.ca_rotator = CaRotator(core.identity_keeper, fsm, core.proposer, channel, member_keys, clock.now_s)
         self.renewal = Renewal(core.identity_keeper, fsm, channel)
         self.token_key_rotation = TokenKeyRotation(
             fsm,
@@ -40,6 +42,7 @@ class KeyParts:
     def list_parts(self) -> list[Part]:
         return [
             Part("node-certificate", self.renewal.run, optional=False),
+            Part("ca", self.ca_rotator.run),
             Part("token-key", self.token_key_rotation.run),
             Part("mount-passwords", self.mount_passwords.run),
             Part("member-key", self.member_key_rotation.run, optional=False),

@@ -123,6 +123,28 @@ class ClusterCA:
         """Encrypt the CA key with the 32-byte member key (NaCl SecretBox), so that the replicated state can keep it."""
         return bytes(SecretBox(member_key).encrypt(self.key_pem.encode()))
 
+    def certify(self, successor: ClusterCA) -> str:
+        """Return a certificate (PEM) for the key of the next CA, by which clients of this one accept its certificates.
+
+        Both have the same name, so the certificate is self-issued, and does not count for this CA's path length.
+        """
+        own = successor._certificate
+        certificate = (
+            x509.CertificateBuilder()
+            .subject_name(own.subject)
+            .issuer_name(self._certificate.subject)
+            .public_key(own.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(own.not_valid_before_utc)
+            .not_valid_after(own.not_valid_after_utc)
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_CERT_SIGN, critical=True)
+            .add_extension(own.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value, critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
+            .sign(self._key, hashes.SHA256())
+        )
+        return certificate.public_bytes(serialization.Encoding.PEM).decode()
+
     def sign(self, csr_pem: str, node_id: str, *, now_s: float, lifetime_s: float = CERTIFICATE_LIFETIME_S) -> str:
         """Sign a node's request and return the certificate as PEM.
 

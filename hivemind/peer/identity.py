@@ -39,6 +39,10 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """The gossip keyring, as `membership` encodes it."""
     other_member_keys: tuple[bytes, ...] = ()
     """Member keys of before, which decrypt older backups, and those that are about to be used."""
+    ca_step: int = 0
+    """The `Cluster.ca_step` that `ca_pems` and the certificate are of. A replica that is behind has a lower one."""
+    earlier_fingerprints: tuple[str, ...] = ()
+    """Of the CAs that it has trusted before. The join token in its settings may name one."""
 
     def __repr__(self) -> str:
         return f"Identity(node_id={self.node_id!r}, cluster_id={self.cluster_id!r})"

@@ -646,6 +646,7 @@ class World:
             seal=lambda plain: plain,
             unseal=lambda sealed: sealed,
             join_token=self._join_token,
+            rotate_ca=self._rotate_ca,
             rotate_member_key=self._rotate_member_key,
             render_metrics=lambda: b"# HELP hivemind_node_count\nhivemind_node_count 1\n",
             settings=Settings(version="1.2.3", **(unlimited | settings)),
@@ -663,6 +664,9 @@ class World:
 
     async def _find_image_volumes(self, image: str, namespace: str) -> None:
         return None
+
+    async def _rotate_ca(self) -> str:
+        return "c" * 52
 
     async def _rotate_member_key(self) -> str:
         return "cc" * 8

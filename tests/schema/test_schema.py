@@ -33,6 +33,7 @@ EXCLUDED_PATHS = (
     "/auth/totp/recovery-codes",
     "/auth/totp/disable",
     "/auth/rotate-keys",
+    "/cluster/rotate-ca",
     "/alert-receivers",  # nodes would send to generated addresses
     "/alert-receivers/{receiver_name}",
     "/alert-receivers/{receiver_name}/test",

@@ -30,9 +30,11 @@ def make_ca(name: str = "c1") -> ClusterCA:
     return ClusterCA.make(name, now_s=time.time())
 
 
-def server_context(folder: Path, ca: ClusterCA, names: tuple[str, ...] = (API_NAME,)) -> ssl.SSLContext:
+def server_context(
+    folder: Path, ca: ClusterCA, names: tuple[str, ...] = (API_NAME,), chain_pem: str = ""
+) -> ssl.SSLContext:
     files = CertificateFiles(folder / "server.pem", folder / "server-key.pem")
-    certificate.write(files, ca, names, now=certificate.utc_now())
+    certificate.write(files, ca, names, now=certificate.utc_now(), chain_pem=chain_pem)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.certificate, files.key)
     return context

@@ -22,6 +22,7 @@ ABOUT_ALL = {
     "consensus/queries/leaving.py:explain_last": "runs only if no other node could take the apps",
     "consensus/queries/leaving.py:describe_left_behind": "runs once, when a node leaves",
     "consensus/queries/undo.py:list_surplus": "for the leader's plans, which decide when to ask",
+    "consensus/apply/cluster.py:step_ca_rotation": "has all certificates of the earlier CA renewed",
     "consensus/apply/cluster.py:rotate_member_key": "forgets the data keys that no secret uses",
     "consensus/apply/encryption.py:_requirement": "any network policy may require the overlay's encryption",
     "consensus/apply/copy_record.py:forget_cluster": "runs once, when a backup is restored",

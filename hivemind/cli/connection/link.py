@@ -34,6 +34,13 @@ class Link(Struct, frozen=True):
     servers: Sequence[str]
     ca: str | None = None
 
+    @property
+    def newest_ca(self) -> str | None:
+        """`ca`, or the CA that has replaced it, as the connections so far have shown."""
+        from hivemind.client.pinning import find_newest
+
+        return self.ca and find_newest(self.ca)
+
 
 def find_link(servers: Sequence[str], token: str | None) -> Link:
     """Return the link of a command that sends `token`, or other credentials if that is None.
@@ -83,6 +90,8 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
         return _make_pinned_link(servers, ca)
     # A machine's own clusters come and go at the same address, and no network lies between.
     known = [] if ca is not None and are_local(servers) else _list_pins(saved, servers)
+    if known and ca is not None and _find_successor(server, known[0]) == ca:
+        return _make_pinned_link(servers, ca)
     if known:
         found = "no longer speaks TLS with a cluster's CA" if ca is None else f"has the CA {_compute_fingerprint(ca)}"
         advice = "" if ca is not None else "; `hivemind context rm NAME` forgets the pin"
@@ -165,9 +174,26 @@ def _is_loopback(server: str) -> bool:
 
 
 def _make_pinned_link(servers: Sequence[str], ca: str) -> Link:
+    from hivemind.client.pinning import on_rotation
     from hivemind.client.trust import urls_for
 
+    on_rotation(_follow_rotation)
     return Link(urls_for(servers, ca), ca)
+
+
+def _follow_rotation(pinned: str, successor: str) -> None:
+    """Save the new CA in place of the pinned one, whose certificates are refused from now on."""
+    news = f"The cluster has a new CA, whose fingerprint is {_compute_fingerprint(successor)}"
+    if os.environ.get(FINGERPRINT_VARIABLE) == _compute_fingerprint(pinned):
+        print_remark(f"warning: {news}; put that into {FINGERPRINT_VARIABLE}, or the earlier CA stays trusted")
+    else:
+        print_remark(f"{news}; {_COMPARE}")
+    try:
+        for each in _load_contexts():
+            if each.ca == pinned:
+                contexts.pin(each, successor)
+    except OSError as error:
+        print_remark(f"warning: the new CA is not saved: {error}")
 
 
 def _compute_fingerprint(ca: str) -> str:
@@ -197,6 +223,14 @@ def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
         except ServerUnreachable:
             continue
     return servers[-1], offered_ca(servers[-1])
+
+
+def _find_successor(server: str, pinned: str) -> str | None:
+    """Return the CA that has replaced the pinned one, as `server` proves by that; None if it proves nothing."""
+    from hivemind.client.pinning import accepts, find_newest, on_rotation, pinned_context, secured
+
+    on_rotation(_follow_rotation)
+    return find_newest(pinned) if accepts(pinned_context(pinned), secured(server)) else None
 
 
 def _is_vouched_for(server: str) -> bool:

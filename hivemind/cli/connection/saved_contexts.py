@@ -78,7 +78,7 @@ def log_in(name: str | None, server: str, token: str, ca: str | None, nodes: Seq
 
 
 def pin(context: Context, ca: str) -> None:
-    """Save `ca` (PEM) in a context that has none."""
+    """Save `ca` (PEM) as the pin of a context."""
     saved = load()
     pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
     _write(_get_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))

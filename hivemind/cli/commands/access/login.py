@@ -79,7 +79,7 @@ def login(
 def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) -> None:
     """Save the answer to a login as the context `name`."""
     # Nodes of older versions name no other nodes.
-    contexts.log_in(name, session.server, data["token"], link.ca, data.get("servers", ()) if link.ca else ())
+    contexts.log_in(name, session.server, data["token"], link.newest_ca, data.get("servers", ()) if link.ca else ())
     click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")
     if data.get("must_enrol"):
         click.echo("This cluster requires a second factor: run `hivemind totp enable` first.", err=True)

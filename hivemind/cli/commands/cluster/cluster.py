@@ -43,6 +43,13 @@ cluster.add_command(token)
 cluster.add_command(upgrade)
 add_request(
     cluster,
+    "rotate-ca",
+    "POST",
+    "/cluster/rotate-ca",
+    "Replace the cluster's CA without downtime, as after the theft of a machine. All nodes must be up.",
+)
+add_request(
+    cluster,
     "rotate-secrets-key",
     "POST",
     "/cluster/rotate-secrets-key",

@@ -60,3 +60,30 @@ func TestAPinnedClientAsksOnlyNodesOfItsCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestAPinnedClientFollowsARotationAndThenRefusesTheEarlierCA(t *testing.T) {
+	earlier, next := issue(t, "ca", nil), issue(t, "ca", nil)
+	cross, err := x509.CreateCertificate(rand.Reader, next.Leaf, earlier.Leaf, next.Leaf.PublicKey, earlier.PrivateKey)
+	must(t, "a cross certificate", err)
+	rotated := issue(t, apiName, next)
+	rotated.Certificate = [][]byte{rotated.Leaf.Raw, cross, earlier.Leaf.Raw, next.Leaf.Raw}
+	unvouched := issue(t, apiName, next)
+	unvouched.Certificate = [][]byte{unvouched.Leaf.Raw, earlier.Leaf.Raw, next.Leaf.Raw}
+	c, err := NewPinnedClient("https://127.0.0.1:1", fingerprintOf(earlier.Leaf))
+	must(t, "a client", err)
+	verify := c.http.Transport.(*http.Transport).TLSClientConfig.VerifyConnection
+	for i, step := range []struct {
+		certificate *tls.Certificate
+		accepted    bool
+	}{{unvouched, false}, {issue(t, apiName, earlier), true}, {rotated, true}, {issue(t, apiName, earlier), false}, {rotated, true}} {
+		var chain []*x509.Certificate
+		for _, der := range step.certificate.Certificate {
+			parsed, err := x509.ParseCertificate(der)
+			must(t, "parsing the chain", err)
+			chain = append(chain, parsed)
+		}
+		if err := verify(tls.ConnectionState{PeerCertificates: chain}); (err == nil) != step.accepted {
+			t.Errorf("step %d: accepted should be %v, got the error %v", i, step.accepted, err)
+		}
+	}
+}

@@ -1,0 +1,175 @@
+"""Replaces the cluster's CA while it runs, in the three steps of `CaRotation`.
+
+The rotating node proposes a step only when all nodes have taken the one before. So any two nodes accept each other at
+any time, also if the rotation is interrupted. The next request goes on where it has stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+import structlog
+import trio
+from msgspec.structs import replace
+
+from api.deps import KeyRoundRefused
+from consensus.commands import StepCaRotation
+from consensus.log.features import COMMANDS_SINCE
+from consensus.model.cluster import CaLink, CaRotation, Cluster, NextCa
+from consensus.outcomes import Refusal, refuse_level
+from consensus.replica.proposer import UserProposer
+from consensus.replica.state_machine import StateMachine
+from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.credentials.renewal import sign_again
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.credentials.token_keys import derive_lasting_key
+from hivemind.peer.ca import ClusterCA, fingerprint, load_certificate
+from hivemind.peer.channel import PeerChannel
+from runtime.peers.errors import CertificateInvalid, PeerError, PeerRefusal
+
+log = structlog.get_logger()
+
+SERVICE = "ca.follow"
+KEPT_LINKS = 3
+"""Clients that have missed more rotations than this must be given the new CA."""
+_TIMEOUT_S = 10.0
+
+
+def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float) -> StepCaRotation:
+    """Return the next step; after a finished rotation, the first of a new one. Raises CertificateInvalid."""
+    ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *keys.all)
+    lasting = derive_lasting_key(ca.key_pem.encode())
+    rotation = cluster.ca_rotation or CaRotation(step=0, lasting_key_sealed=keys.seal(lasting))
+    certificate_pem, key_sealed = cluster.ca_certificate_pem, cluster.ca_key_sealed
+    if rotation.is_done:
+        new = ClusterCA.make(cluster.id, now_s=now_s)
+        coming = NextCa(
+            certificate_pem=new.certificate_pem.encode(),
+            key_sealed=keys.seal(new.key_pem.encode()),
+            cross_pem=ca.certify(new).encode(),
+        )
+        rotation = replace(rotation, next=coming)
+    elif rotation.next is not None:
+        link = CaLink(earlier_pem=certificate_pem, cross_pem=rotation.next.cross_pem)
+        # Sealed anew, because nodes use the member key that opens the CA's key, and that may have been replaced.
+        certificate_pem, key_sealed = rotation.next.certificate_pem, keys.seal(keys.unseal(rotation.next.key_sealed))
+        rotation = replace(rotation, next=None, links=(link, *rotation.links)[:KEPT_LINKS])
+    return StepCaRotation(
+        rotation=replace(rotation, step=rotation.step + 1),
+        certificate_pem=certificate_pem,
+        key_sealed=key_sealed,
+        in_place_of=cluster.ca_key_sealed,
+        ready=ready,
+    )
+
+
+class CaRotator:
+    """Registered as `SERVICE`. `run` keeps this node's identity in step with its replica.
+
+    Args:
+        now_s: Unix time.
+
+    Attributes:
+        renew_api: returns when the API's port has a certificate of the replica's CA.
+    """
+
+    def __init__(
+        self,
+        keeper: IdentityKeeper,
+        fsm: StateMachine,
+        proposer: UserProposer,
+        channel: PeerChannel,
+        keys: MemberKeys,
+        now_s: Callable[[], float],
+    ) -> None:
+        self.renew_api: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        self._keeper = keeper
+        self._fsm = fsm
+        self._proposer = proposer
+        self._channel = channel
+        self._keys = keys
+        self._now_s = now_s
+        self._changing = trio.Lock()
+        channel.serve(SERVICE, self._serve)
+
+    async def rotate(self) -> str:
+        """Return the fingerprint of the new CA when all nodes refuse the earlier one.
+
+        Raises:
+            KeyRoundRefused: a node does not answer, or is too old. The cluster goes on as it is.
+            ConsensusError: there is no leader.
+        """
+        state, needed = self._fsm.state, COMMANDS_SINCE[StepCaRotation]
+        if state.feature_level < needed:
+            raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
+        ready = await self._ask_all()
+        while True:
+            cluster = self._fsm.state.cluster
+            assert cluster is not None, "a cluster with a feature level is founded"
+            command = await trio.to_thread.run_sync(plan_step, cluster, self._keys, ready, self._now_s())
+            if isinstance(outcome := (await self._proposer.propose(command)).outcome, Refusal):
+                raise KeyRoundRefused(f"the CA is not replaced yet: {outcome.message}; repeat the command")
+            ready = await self._ask_all()
+            if command.rotation.is_done:
+                return fingerprint(load_certificate(command.certificate_pem.decode()))
+
+    async def _ask_all(self) -> list[str]:
+        """Return all nodes when they have taken the step of this replica. Raises KeyRoundRefused."""
+        nodes, index = sorted(self._fsm.state.nodes), self._fsm.index
+        failed: dict[str, str] = {}
+
+        async def ask(node_id: str) -> None:
+            try:
+                await self._channel.call(node_id, SERVICE, {"index": index}, timeout_s=_TIMEOUT_S)
+            except PeerError as error:
+                failed[node_id] = str(error).removeprefix(f"{node_id}: ")
+
+        async with trio.open_nursery() as nursery:
+            for node_id in nodes:
+                nursery.start_soon(ask, node_id)
+        if failed:
+            reasons = "; ".join(f"{node_id}: {reason}" for node_id, reason in sorted(failed.items()))
+            raise KeyRoundRefused(
+                f"the CA is not replaced yet, because a node that missed it would be locked out: {reasons}. Bring"
+                " these nodes back, or remove them with `hivemind node rm NAME --force`, and repeat the command"
+            )
+        return nodes
+
+    async def _serve(self, peer: str, body: Any) -> dict[str, str]:
+        try:
+            index = msgspec.convert(body, dict[str, int])["index"]
+        except (msgspec.ValidationError, KeyError) as error:
+            raise PeerRefusal("invalid", f"expected an index: {error}") from error
+        await self._fsm.watch.wait_past(index - 1)
+        try:
+            await self._follow()
+        except (CertificateInvalid, OSError) as error:
+            raise PeerRefusal("unavailable", str(error)) from error
+        return {}
+
+    async def run(self) -> None:
+        """Until cancelled. Raises CertificateInvalid and OSError."""
+        while True:
+            cluster = self._fsm.state.cluster
+            await self._follow()
+            await self._fsm.wait_for_change(cluster=cluster)
+
+    async def _follow(self) -> None:
+        async with self._changing:
+            cluster, identity = self._fsm.state.cluster, self._keeper.identity
+            if cluster is None or cluster.ca_rotation is None or cluster.ca_step < identity.ca_step:
+                return
+            if cluster.ca_step > identity.ca_step:
+                trusted = cluster.trusted_ca_pems
+                dropped = (fingerprint(load_certificate(pem)) for pem in identity.ca_pems if pem not in trusted)
+                changed = await self._keeper.change(
+                    ca_step=cluster.ca_step,
+                    ca_pems=trusted,
+                    certificate_pem=sign_again(identity, cluster, self._now_s()),
+                    earlier_fingerprints=(*identity.earlier_fingerprints, *dropped),
+                )
+                self._channel.use(changed)
+                log.info("ca_step_taken", step=cluster.ca_step, ca=fingerprint(load_certificate(trusted[0])))
+            await self.renew_api()
