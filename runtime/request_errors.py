@@ -12,6 +12,8 @@ import httpx2
 REQUEST_ERRORS = (httpx2.HTTPError, httpx2.InvalidURL, OSError, UnicodeError, OverflowError, h11.LocalProtocolError)
 """The last three mean a request that cannot be sent: with two dots in a row in its host name, a port of thirty digits,
 or a Content-Length without a body."""
+_UNKNOWN_ISSUER = (18, 19, 20, 21)
+"""OpenSSL's codes for a chain that leads to no trusted CA."""
 _MOST_CAUSES = 8
 
 
@@ -39,7 +41,9 @@ def describe_error(error: BaseException) -> str:
     cause: BaseException | None = error
     for _ in range(_MOST_CAUSES):
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return f"its certificate is not trusted: {cause.verify_message}"
+            is_unknown = cause.verify_code in _UNKNOWN_ISSUER
+            advice = "; the setting tls.trusted_ca takes a private CA" if is_unknown else ""
+            return f"its certificate is not trusted: {cause.verify_message}{advice}"
         if cause is None or str(cause):
             break
         cause = cause.__cause__ or cause.__context__

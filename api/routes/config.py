@@ -14,9 +14,11 @@ from api.resources.route import Route
 from consensus.commands import SetSetting, UnsetSetting
 from consensus.encoding.timestamp import format_utc
 from consensus.model.setting import SettingKind, Value, kinds
+from consensus.model.tls_settings import TRUSTED_CA
 from consensus.outcomes import refuse_level
 from consensus.rights.access import Access
 from consensus.store.state import State
+from runtime.outgoing_tls import check_private_cas
 
 
 class SettingItem(Struct, frozen=True):
@@ -73,7 +75,9 @@ async def set_setting(call: Call) -> Response:
     kind = _kind(call)
     body = await call.decode_body(SettingBody)
     try:
-        kind.checked(body.value)
+        value = kind.checked(body.value)
+        if kind.key == TRUSTED_CA and value:
+            check_private_cas(str(value))
     except ValueError as error:
         # Before it is proposed: a URL with a login must not enter the log of the cluster.
         raise InvalidRequest(str(error)) from None

@@ -20,6 +20,7 @@ from consensus.model.network import OverlaySettings
 from consensus.model.observability_settings import URL_PATTERN, LoggingSettings, MetricsSettings, TracingSettings
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.second_factor import AuthSettings
+from consensus.model.tls_settings import TlsSettings
 from consensus.model.urls import url_problems
 from consensus.model.volume_settings import VolumeSettings
 
@@ -36,6 +37,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "domains": DomainSettings,
         "volumes": VolumeSettings,
         "auth": AuthSettings,
+        "tls": TlsSettings,
     }
 )
 _LEVELS = {
@@ -47,6 +49,7 @@ _LEVELS = {
     "volumes": 4,
     "volumes.undo_s": 5,
     "auth": 4,
+    "tls": 5,
     "logging.tenant_id": 4,
     API_DOMAIN: 4,
     "domains.acme_profile": 4,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import smtplib
+import ssl
 from collections.abc import Callable, Mapping
 from email.errors import HeaderParseError
 from typing import Any
@@ -19,6 +20,7 @@ from hivemind.alerting.notice import Notice
 from hivemind.exports.answers import check_answer
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.exports.http_target import authorization, fetch_answer
+from runtime.request_errors import describe_error
 from runtime.user_urls import UserUrls
 
 TIMEOUT_S = 15.0
@@ -120,6 +122,6 @@ def _reason(error: Exception) -> str:
     if isinstance(error, smtplib.SMTPResponseException):
         answer = error.smtp_error
         return f"{error.smtp_code} {answer.decode('utf-8', 'replace') if isinstance(answer, bytes) else answer}"
-    if isinstance(error, OSError) and error.strerror:
+    if isinstance(error, OSError) and error.strerror and not isinstance(error, ssl.SSLCertVerificationError):
         return error.strerror
-    return str(error) or type(error).__name__
+    return describe_error(error)

@@ -21,6 +21,7 @@ from hivemind.exports import log_formats
 from hivemind.exports.delivery import Refused, TargetAway
 from hivemind.exports.log_lines import LogPart
 from runtime.outgoing_tls import make_client_context
+from runtime.request_errors import describe_error
 
 PORT = 514
 TLS_PORT = 6514
@@ -128,4 +129,4 @@ def _explain(error: BaseException) -> str:
         return f"no progress for {TIMEOUT_S:g} s"
     while (cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__) is not None:
         error = cause
-    return str(error) or type(error).__name__
+    return describe_error(error)

@@ -29,7 +29,7 @@ from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.urls import without_login
 from runtime import oom_scores
-from runtime.outgoing_tls import find_git_ca
+from runtime.outgoing_tls import find_git_ca, provide_ca_file
 from runtime.pipelines import git_urls, lfs
 from runtime.pipelines.deploy_keys import DeployKey, Unreachable, explain_ssh
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
@@ -492,8 +492,10 @@ def _copy_user_environment() -> dict[str, str]:
 
 
 def _make_node_environment() -> dict[str, str]:
+    ca_file = provide_ca_file(find_git_ca())
     return {
         **{name: os.environ[name] for name in _PASSED_ON if name in os.environ},
+        **({"GIT_SSL_CAINFO": ca_file} if ca_file else {}),
         # Neither the daemon's user nor the repository itself, which may have a .gitconfig, sets anything.
         "HOME": "/nonexistent",
         "GIT_CONFIG_GLOBAL": os.devnull,

@@ -6,6 +6,7 @@ botocore runs in worker threads. It is imported at the first use of a store, bec
 from __future__ import annotations
 
 import hashlib
+import os
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
@@ -17,6 +18,7 @@ import structlog
 import trio
 
 from consensus.model.backup import S3Target
+from runtime.outgoing_tls import provide_ca_file
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import StoredBackup
@@ -259,6 +261,7 @@ class S3Store:
                     endpoint_url=target.endpoint,
                     aws_access_key_id=target.access_key_id,
                     aws_secret_access_key=self._secret_key,
+                    verify=provide_ca_file(os.environ.get("AWS_CA_BUNDLE")),
                     config=Config(
                         connect_timeout=CONNECT_TIMEOUT_S,
                         read_timeout=READ_TIMEOUT_S,

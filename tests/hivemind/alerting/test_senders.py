@@ -131,7 +131,7 @@ async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         )
         receiver = AlertReceiver(name="mail", email=target)
         if tls != "off":
-            assert "certificate verify failed" in await senders(login=login).test(receiver)
+            assert "its certificate is not trusted" in await senders(login=login).test(receiver)
         monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
         await senders(login=login).send(receiver, Notice([alert("n1\nn2")], [], []))
         if login:
