@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import secrets
+
 import msgspec
+import trio
 
 from api.admission.host_access.programs import Author, authorise_entry
 from api.containers import exec_socket
@@ -14,7 +17,8 @@ from api.resources.subject import Subject
 from consensus.model.task import Task
 from consensus.outcomes import refuse_level
 from consensus.rights.access import Access
-from runtime.container_access import ExecStream
+from runtime.container_access import ExecStream, GatewayError
+from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARK, SCRIPT
 
 _SETTINGS_SINCE = 3
 """The feature level from which on all nodes honour the settings of a command."""
@@ -30,12 +34,37 @@ async def exec_in_container(call: SocketCall) -> None:
     if (user or workdir or env) and deps.replica.state.feature_level < _SETTINGS_SINCE:
         raise translate_refusal(refuse_level(deps.replica.state.feature_level, _SETTINGS_SINCE))
     _note(call, task, "exec", " ".join(command))
+    mark = secrets.token_hex(8) if deps.replica.state.feature_level >= _SETTINGS_SINCE else ""
+    env = {**env, MARK: mark} if mark else env
     opened = deps.containers.exec(task, command, tty=tty, container=container, env=env, user=user, workdir=workdir)
     async with opened as stream:
         await call.socket.accept()
         if tty and columns is not None and rows is not None:
             await stream.resize(columns=columns, rows=rows)
-        await _relay(call, stream)
+        try:
+            await _relay(call, stream)
+        finally:
+            # After any other end of the connection, the command goes on, as with docker exec.
+            if mark and call.identity.is_revoked(deps.replica.state):
+                await _kill(call, task, container, user, mark)
+
+
+async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: str) -> None:
+    """End all processes of a command whose user has lost access. The client may be gone already."""
+    command = ["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]
+    problem = f"no end within {KILL_TIMEOUT_S:g} s"
+    with trio.move_on_after(KILL_TIMEOUT_S, shield=True):
+        try:
+            async with call.services.deps.containers.exec(
+                task, command, tty=False, container=container, user=user
+            ) as it:
+                while (await it.receive())[1]:
+                    pass
+                problem = "" if (code := await it.exit_code()) == 0 else f"exit code {code}"
+        except GatewayError as error:
+            problem = str(error)
+    if problem:
+        _note(call, task, "exec", f"the command of a user without access may still run: {problem}")
 
 
 def _env(text: str | None) -> dict[str, str]:

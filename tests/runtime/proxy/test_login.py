@@ -10,6 +10,7 @@ import ssl
 import threading
 import time
 from contextlib import contextmanager, suppress
+from functools import partial
 from urllib.parse import unquote, urlsplit
 
 import httpx2
@@ -57,6 +58,11 @@ class Echo(http.server.BaseHTTPRequestHandler):
                 self.wfile.write(data)
             self.close_connection = True
             return
+        if self.path == "/endless":
+            self.wfile.write(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n")
+            while True:
+                self.wfile.write(b"10000\r\n%b\r\n" % bytes(65_536))
+                time.sleep(0.05)
         body = json.dumps({"path": self.path, "headers": [[k.lower(), v] for k, v in self.headers.items()]}).encode()
         self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
 
@@ -304,7 +310,7 @@ async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, m
         api = Setting(key="domains.api", value="hive.test", set_at_s=0.0)
         fsm.state = replace(fsm.state, settings=fsm.state.settings.set(api.key, api))
         await _issue(net, self_signed("wiki.test"), "wiki.test")
-        names = ("stays", "leaves", "deleted", "changed", "logs-out")
+        names = ("stays", "leaves", "deleted", "changed", "logs-out", "downloads")
         for name in names:
             await do(CreateUser(user=replace(BOB, id=name, username=name)))
         group = Group(name="staff", roles=[], members=list(names), created_at_s=0.0)
@@ -336,6 +342,15 @@ async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, m
                         await wait_status(name, 401)
                         await wait(lambda tls=tls: not is_open(tls), f"the end of the WebSocket of {name}")
                 assert is_open(kept)
+            # With HTTP/2, the end of a request is not the end of its connection.
+            file, url = tmp_path / "download", f"https://wiki.test:{port}/endless"
+            curl = ["curl", "-sk", "--http2", "--noproxy", "*", "-o", str(file), url]
+            curl += ["--resolve", f"wiki.test:{port}:{address}", "-H", f"cookie: {cookies['downloads']['cookie']}"]
+            async with trio.open_nursery() as nursery:
+                download = await nursery.start(partial(trio.run_process, curl, check=False))
+                await wait(lambda: file.exists() and file.stat().st_size > 1_000_000, "the download")
+                await do(DeleteUser(user_id="downloads"))
+                await wait(lambda: download.returncode is not None, "the end of the download")
             await wait_status("stays", 200)
             assert await net.reloads("n1") == reloads
 
