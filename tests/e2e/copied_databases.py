@@ -49,7 +49,9 @@ def why_no_databases() -> str | None:
 
 
 @contextmanager
-def open_site(folder: Path, *, options: Sequence[str] = (), disk_bytes: int | None = None) -> Iterator[Site]:
+def open_site(
+    folder: Path, *, options: Sequence[str] = (), disk_bytes: int | None = None, rate_limited: bool = False
+) -> Iterator[Site]:
     """Start a lab with a cluster. With `disk_bytes`, each data directory is a file system of that size in memory."""
     with ExitStack() as stack:
         stack.callback(remove_pools, folder)
@@ -57,7 +59,7 @@ def open_site(folder: Path, *, options: Sequence[str] = (), disk_bytes: int | No
         for archive in (postgres_archive(), sqlite_archive()):
             for host in lab.hosts:
                 host.engine.load_image(archive)
-        cluster = LabCluster(lab, data_dir=folder, options=options)
+        cluster = LabCluster(lab, data_dir=folder, options=options, rate_limited=rate_limited)
         for node in map(cluster.node, cluster.numbers) if disk_bytes else ():
             node.host.exec(
                 "mount", "--mkdir", "-t", "tmpfs", "-o", f"size={disk_bytes},mode=700", "disk", str(node.data_dir)

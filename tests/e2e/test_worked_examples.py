@@ -68,7 +68,7 @@ def order(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def site(tmp_path: Path, order: Path) -> Iterator[Site]:
-    with open_site(tmp_path / "cluster", options=["--reboot-command", f"touch {order}"]) as opened:
+    with open_site(tmp_path / "cluster", options=["--reboot-command", f"touch {order}"], rate_limited=True) as opened:
         clients = ["psql", "pg_dump", "pg_dumpall", "pg_restore", "pg_isready"]
         for archive in (nginx_archive(), postgres_archive(POSTGRES_IMAGE, clients=clients)):
             for host in opened.cluster.lab.hosts:

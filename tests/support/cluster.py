@@ -135,6 +135,7 @@ class Cluster:
         node_options: Mapping[int, Sequence[str]] | None = None,
         program: Sequence[str] = PROGRAM,
         executed: bool = False,
+        rate_limited: bool = False,
         timeout_s: float = 120.0,
     ) -> None:
         self.data_dir = data_dir
@@ -149,7 +150,9 @@ class Cluster:
         data_dir.mkdir(parents=True, exist_ok=True)
         self._password_file = _write_secret(data_dir / "admin-password", self.admin_password)
         addresses = addresses or free_addresses(nodes, (API_PORT, PEER_PORT))
-        common = [*program, "daemon", "--runtime", runtime, "--rate-limit", "off", *options]
+        # Tests poll faster than people ask.
+        limit = () if rate_limited else ("--rate-limit", "off")
+        common = [*program, "daemon", "--runtime", runtime, *limit, *options]
         if docker_host is not None:
             common += ["--docker-host", docker_host]
         self.nodes = [
