@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.programs import CHANGE_NODES, PERMISSION, Author
+from api.admission.host_access.programs import PERMISSION, Author
 from api.auth.identity import Identity
-from api.auth.run_identity import TAKE_OVER, find_owner_identity
-from api.http.errors import AuthenticationFailed, PermissionDenied
+from api.auth.run_identity import advise_adoption
+from api.http.errors import PermissionDenied
 from consensus import commands
 from consensus.apply.pipeline_run import runs_of
 from consensus.model.namespace import short
-from consensus.model.pipeline_stack import PipelineOwner
+from consensus.model.ownership import Person
+from consensus.queries import owners
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
@@ -81,9 +82,11 @@ def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> 
             pipeline, commit = state.pipelines[run.pipeline], run.commit
         case _:
             return
-    if pipeline is None or pipeline.owner is None or author.may_change_nodes:
+    if pipeline is None or pipeline.spec.stack_config is None or author.may_change_nodes:
         return
-    is_owner = pipeline.owner == PipelineOwner(user_id=author.identity.user_id, key_id=author.identity.key_id or "")
+    owner = owners.find_owner(state, "pipeline", pipeline.name)
+    client = Person(user_id=author.identity.user_id, key_id=author.identity.key_id or "")
+    is_owner = owner in (None, client) and not owners.is_guarded(state, pipeline)
     if is_owner or not author.reach.holds(pipeline.namespace):
         return
     chosen = [(each.commit, each.created_at_s) for each in runs_of(state, pipeline.name)]
@@ -92,12 +95,13 @@ def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> 
     if not any(each == commit and at_s >= pipeline.updated_at_s for each, at_s in chosen):
         raise PermissionDenied(
             "this commit is from before the last change of the settings or the webhook of stack"
-            f" {pipeline.namespace!r}, so only its owner or an admin can deploy it again; {TAKE_OVER}"
+            f" {pipeline.namespace!r}, so only its owner or an admin can deploy it again;"
+            f" {advise_adoption(state, pipeline)}"
         )
 
 
 def admit_variables(state: State, author: Author, command: commands.AnyCommand, now_s: float) -> None:
-    """Raise PermissionDenied if `command` sets variables of a stack whose owner has more power over nodes.
+    """Raise PermissionDenied if `command` sets variables of a stack that has more power over nodes.
 
     A variable can name a path to mount, or the image of a privileged service.
     """
@@ -115,12 +119,8 @@ def admit_variables(state: State, author: Author, command: commands.AnyCommand, 
     config = pipeline.spec.stack_config
     if config is None or short(secret.name) not in config.secrets.values():
         return
-    try:
-        owner = find_owner_identity(state, pipeline, now_s)
-    except AuthenticationFailed:
-        return  # Nothing is deployed until somebody takes the stack over.
-    if not owner.reach(CHANGE_NODES).nowhere:
+    if owners.may_use_power(state, pipeline, now_s):
         raise PermissionDenied(
-            f"secret {short(secret.name)!r} has variables of stack {pipeline.namespace!r}, which is deployed with the"
-            f" rights of {owner.username}, so this needs permission {PERMISSION}; save the stack as a user without it"
+            f"secret {short(secret.name)!r} has variables of stack {pipeline.namespace!r}, which has power over nodes,"
+            f" so this needs permission {PERMISSION}"
         )

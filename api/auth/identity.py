@@ -16,12 +16,19 @@ from consensus.store.state import State
 
 
 class RunScope(Struct, frozen=True, kw_only=True):
-    """The attempt of a pipeline's run that deploys a stack in the name of its owner."""
+    """The attempt of a pipeline's run that deploys a stack in the name of its owner.
+
+    Attributes:
+        node_power: whether it has power over nodes, which the owner's own does not decide.
+        may_be_granted: whether an admin could give its pipeline that power.
+    """
 
     id: str
     attempt: int
     pipeline: str
     namespace: str
+    node_power: bool = False
+    may_be_granted: bool = False
 
     def limit(self, need: Need) -> Reach:
         """Return where a run may do what `need` describes, if its owner may.
@@ -70,7 +77,7 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     @property
     def without_run(self) -> Identity:
-        """The user alone, whose rights decide what containers and builds may do on nodes."""
+        """The user alone, whose rights decide whether builds are confined."""
         return self if self.run is None else replace(self, run=None)
 
     @property

@@ -7,14 +7,20 @@ from msgspec.structs import replace
 from api.auth.identity import Identity, RunScope
 from api.auth.run_tokens import RunClaims
 from api.http.errors import AuthenticationFailed
-from consensus.model.namespace import short
+from consensus.log.features import OWNERS
+from consensus.model.namespace import in_command, short
 from consensus.model.pipeline import Pipeline
-from consensus.model.user import Role, trace_lineage
-from consensus.queries.provider_users import explain_lapse
+from consensus.model.user import Role
+from consensus.queries import owners
 from consensus.rights import grants
+from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 
-TAKE_OVER = "whoever saves the stack's settings again becomes its owner"
+
+def advise_adoption(state: State, pipeline: Pipeline) -> str:
+    if state.feature_level < OWNERS:
+        return "whoever saves the stack's settings again becomes its owner"
+    return f"`hivemind owner set pipeline {in_command(pipeline.name, pipeline.namespace)}` makes you its owner"
 
 
 def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
@@ -25,33 +31,35 @@ def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
     pipeline = state.pipelines[run.pipeline]
     owner = find_owner_identity(state, pipeline, now_s)
     # The attempt executes the earlier spec, whose author must not get the rights of the new owner.
-    if pipeline.owner != claims.owner:
+    if owners.find_owner(state, "pipeline", pipeline.name) != claims.owner:
         raise AuthenticationFailed("the stack got another owner during this run")
-    scope = RunScope(id=run.id, attempt=run.attempt, pipeline=pipeline.name, namespace=pipeline.namespace)
+    scope = RunScope(
+        id=run.id,
+        attempt=run.attempt,
+        pipeline=pipeline.name,
+        namespace=pipeline.namespace,
+        node_power=owners.may_use_power(state, pipeline, now_s),
+        may_be_granted=pipeline.preview_of is None and state.feature_level >= OWNERS,
+    )
     return replace(owner, run=scope, login=f"run:{short(pipeline.name)}", session_id=run.id)
 
 
 def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Identity:
     """Return the owner of a stack's pipeline with their present rights. Raises AuthenticationFailed."""
-    owner = pipeline.owner
-    user = None if owner is None else state.users.get(owner.user_id)
-    if owner is None or user is None:
-        raise AuthenticationFailed(f"the stack's owner was deleted; {TAKE_OVER}")
-    if lapse := explain_lapse(state, user.id, now_s):
-        raise AuthenticationFailed(f"{lapse}; {TAKE_OVER}")
-    key = state.api_keys.get(owner.key_id)
-    keys = () if key is None else tuple(trace_lineage(state.api_keys, key))
-    if owner.key_id and (not keys or keys[-1].parent_id):
-        raise AuthenticationFailed(f"the API key with which {user.username} saved the stack was revoked; {TAKE_OVER}")
-    if key is not None and key.expires_at_s is not None and key.expires_at_s <= now_s:
-        raise AuthenticationFailed(f"the API key with which {user.username} saved the stack has expired; {TAKE_OVER}")
-    # Nobody has reviewed the files of a pull request, so they get no power over nodes even from an admin.
-    of_preview = () if pipeline.preview_of is None else (grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]),)
+    owner = owners.find_owner(state, "pipeline", pipeline.name)
+    absence = "the stack's owner was deleted" if owner is None else owners.explain_absence(state, owner, now_s)
+    if owner is None or absence:
+        raise AuthenticationFailed(f"{absence}; {advise_adoption(state, pipeline)}")
+    user, keys, given = state.users[owner.user_id], owners.trace_keys(state, owner), owners.list_grants(state, owner)
+    # Members have written the settings of a preview, and may have edited those of somebody else's stack.
+    is_borrowed = pipeline.author_rights == "namespaces" and all(each.reach(SEE_ENV).everywhere for each in given)
+    if pipeline.preview_of is not None or is_borrowed:
+        given = (*given, grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]))
     return Identity(
         user_id=user.id,
         username=user.username,
-        role=user.role if key is None else key.role,
-        grants=(grants.of_user(state, user), *(grants.of_key(state, each) for each in keys), *of_preview),
+        role=keys[0].role if keys else user.role,
+        grants=given,
         credentials_version=user.credentials_version,
         keys=keys,
     )

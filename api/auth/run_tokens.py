@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from api.http.errors import AuthenticationFailed
-from consensus.model.pipeline_stack import PipelineOwner
+from consensus.model.ownership import Person
 
 PREFIX = "hmr_"
 
@@ -23,7 +23,7 @@ class RunClaims(Struct, frozen=True):
 
     run_id: str
     attempt: int
-    owner: PipelineOwner
+    owner: Person
 
 
 def make_key() -> bytes:

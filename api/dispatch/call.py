@@ -24,6 +24,7 @@ from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
 from api.catch_up import CatchUp
 from api.deps import Deps
+from api.dispatch.audit_objects import name_objects
 from api.dispatch.background import Background
 from api.events.frames import Frames
 from api.http import body as bodies
@@ -42,7 +43,7 @@ from api.resources.route import Route, RouteTable
 from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
 from consensus.commands import AnyCommand, Batch
-from consensus.log.features import TRACES
+from consensus.log.features import OWNERS, TRACES
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.namespace import Reach as OriginReach
 from consensus.model.origin import Guard, Once, Origin
@@ -325,6 +326,7 @@ class Call:
             guard=self._make_guard(about),
             reach=reach if any(reach) else (),
             trace=self.span if self.state.feature_level >= TRACES else "",
+            objects=name_objects(command) if self.state.feature_level >= OWNERS else (),
         )
         # The operations of an atomic batch are proposed together, and then wait together, too.
         may_wait = self._propose is None

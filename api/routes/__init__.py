@@ -40,6 +40,7 @@ auth.py              logins, API keys, and the key that signs tokens
 single_sign_on.py    logins at OpenID Connect providers; login_providers.py: these providers
 route_logins.py      the codes with which users enter apps that have a login
 second_factors.py    the second factors of users; second_factor_checks.py: checks of their codes
+owners.py            the owners of objects that act without a request
 users.py             users; groups.py: groups; roles.py: custom roles
 audit.py             the audit log
 observability.py     exports to other systems; prometheus.py: what Prometheus finds here

@@ -23,6 +23,7 @@ class AuditItem(Struct, frozen=True, kw_only=True):
         login: how the user logged in: ``password``, ``totp``, ``recovery-code`` or ``provider:NAME``; ``basic`` for a
             password in the request itself, ``run:PIPELINE`` for a pipeline's run; empty for an API key.
         session_id: the same for a login and all requests with its token; for a pipeline's run, its id.
+        objects: what the request has written, or has tried to, such as ``create job shop/report``.
     """
 
     id: int
@@ -38,6 +39,7 @@ class AuditItem(Struct, frozen=True, kw_only=True):
     key_name: str
     login: str
     session_id: str
+    objects: list[str] = []
 
 
 def audit_item(record: AuditRecord) -> AuditItem:
@@ -55,6 +57,7 @@ def audit_item(record: AuditRecord) -> AuditItem:
         key_name=record.key_name,
         login=record.login,
         session_id=record.session_id,
+        objects=list(record.objects),
     )
 
 

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Struct
 
 from api.admission.host_access.admission import authorise_values
+from api.admission.host_access.delegates import authorise_image
 from api.admission.host_access.programs import Author
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
@@ -122,6 +123,8 @@ async def build(call: Call) -> Stream:
     call.identity.authorise_in(need, request.namespace)
     author = Author(call.identity, call.identity.without_run.reach(need))
     authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
+    for image in request.images:
+        authorise_image(call.state, author, request.namespace, image)
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
     call.note(f"build of {', '.join(request.images)}")
     return Stream(LongBody(builder.build(request, call.pieces), _line, call.services.closing), EVENTS)

@@ -12,10 +12,19 @@ import trio
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from api.auth.identity import RunScope
+from api.auth.run_identity import advise_adoption, find_owner_identity
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
-from api.http.errors import AuthenticationFailed, InternalError, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import (
+    AuthenticationFailed,
+    InternalError,
+    InvalidRequest,
+    NotFound,
+    PermissionDenied,
+    translate_refusal,
+)
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -44,14 +53,15 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
-from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES
+from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES, OWNERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
+from consensus.model.ownership import Person
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
-from consensus.model.pipeline_stack import PipelineOwner
 from consensus.model.ssh import is_ssh
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level
-from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.queries.owners import explain_stop
+from consensus.rights.access import NAMESPACED, SEE_ENV, Access, Need
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 from runtime.pipelines.poller import POLL_ONCE, choose_poller
@@ -144,7 +154,7 @@ class PipelineLogAnswer(Struct, frozen=True):
 def _describe(context: ReadContext, key: str) -> PipelineDetail:
     """Viewers get only the server of `webhook_url`, because its path or its query often is a token."""
     row = context.state.pipelines[key]
-    detail = pipeline_detail(row, context.last_pipeline_runs.get(key))
+    detail = pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
     if not detail.webhook_url or context.identity.reach(Need(Access.OPERATE, "apps:update")).holds(row.namespace):
         return detail
     parts = urlsplit(detail.webhook_url)
@@ -156,7 +166,9 @@ PIPELINE = Noun(
     plural="pipelines",
     permission="apps:read",
     table="pipelines",
-    item=lambda context, key: pipeline_item(context.state.pipelines[key], context.last_pipeline_runs.get(key)),
+    item=lambda context, key: pipeline_item(
+        context.state, context.state.pipelines[key], context.last_pipeline_runs.get(key)
+    ),
     detail=_describe,
     listing=Listing("pipelines", PipelineItem),
     type=PipelineDetail,
@@ -200,11 +212,11 @@ def _rights(call: Call) -> AuthorRights:
     return "cluster" if call.reach.everywhere else "namespaces"
 
 
-def _owner(call: Call, spec: PipelineSpec) -> PipelineOwner | None:
-    """Whoever writes the spec of a stack's pipeline becomes its owner, so that nobody borrows another's rights."""
+def _owner(call: Call, spec: PipelineSpec) -> Person | None:
+    """Return the writer of a stack's spec: its owner at its creation, and below feature level 5 after each edit."""
     if spec.stack_config is None:
         return None
-    return PipelineOwner(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
+    return Person(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
 
 
 async def create(call: Call) -> Response:
@@ -228,8 +240,28 @@ async def update(call: Call) -> Response:
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
     spec = _spec(call, body, known.namespace)
+    _authorise_edit(call, known)
     await call.propose(UpdatePipeline(known.name, spec, author_rights=_rights(call), owner=_owner(call, spec)))
-    return Response(Message(id=short(known.name), message="Pipeline updated successfully"))
+    warnings = [stop] if (stop := explain_stop(call.state, "pipeline", known.name, call.now_s)) else []
+    return Response(Message(id=short(known.name), message="Pipeline updated successfully", warnings=warnings))
+
+
+def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
+    """Raise PermissionDenied if the runs of a stack may do something in its namespace that the client may not."""
+    if pipeline.spec.stack_config is None or call.state.feature_level < OWNERS:
+        return
+    try:
+        owner = find_owner_identity(call.state, pipeline, call.now_s)
+    except AuthenticationFailed:
+        return  # Nothing is deployed until somebody adopts the stack.
+    scope = RunScope(id="", attempt=0, pipeline=pipeline.name, namespace=pipeline.namespace)
+    for need in call.services.table.needs:
+        is_lent = need.resource in NAMESPACED and (scope.limit(need) & owner.reach(need)).holds(pipeline.namespace)
+        if is_lent and not call.identity.reach(need).holds(pipeline.namespace):
+            raise PermissionDenied(
+                f"stack {pipeline.namespace!r} is deployed with permission {need.permission} of {owner.username},"
+                f" which you lack; {advise_adoption(call.state, pipeline)}"
+            )
 
 
 async def delete(call: Call) -> Response:

@@ -19,9 +19,9 @@ from consensus.commands import CreateRole, DeleteRole, UpdateRole
 from consensus.encoding.timestamp import format_utc
 from consensus.model.access import ANY, OwnRole, Permission
 from consensus.model.user import Role
-from consensus.queries.namespaces import resolve_scope
 from consensus.rights import grants
 from consensus.rights.access import RESOURCES, VERBS, Access
+from consensus.rights.scopes import resolve_scope
 from consensus.store.state import State
 
 RoleName = Annotated[str, Meta(pattern=r"^[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?$", max_length=63)]

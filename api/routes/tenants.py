@@ -19,6 +19,7 @@ from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
+from api.routes.owners import explain_leaving
 from api.routes.tenant_bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
 from api.routes.tenant_contents import deletions
 from api.routes.top_level_domains import is_top_level_domain
@@ -301,8 +302,9 @@ async def remove_member(call: Call) -> Response:
         raise NotFound(f"tenant {tenant.id!r} has no member {user_id!r}")
     user = call.state.users[user_id]
     own = user.tenant == tenant.id and not has_uses_beyond(call.state, user, tenant.id)
+    fates = explain_leaving(call, user_id) if own else []
     await call.propose(DeleteUser(user_id=user_id) if own else SetMember(tenant_id=tenant.id, user_id=user_id))
-    return Response(TenantMessage(tenant_id=tenant.id, message=f"{user_id} has left the tenant"))
+    return Response(TenantMessage(tenant_id=tenant.id, message="; ".join([f"{user_id} has left the tenant", *fates])))
 
 
 _TENANT = Subject("tenants", "tenant_id")

@@ -11,12 +11,14 @@ from api.auth.weak_passwords import find_weakness
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
+from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
+from api.routes.owners import authorise_heir, explain_leaving
 from consensus.apply.user import find_keys, plan_password_change
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
@@ -142,12 +144,20 @@ async def create_user(call: Call) -> Response:
 
 
 async def delete_user(call: Call) -> Response:
-    """Delete a user."""
-    user_id = call.path["user_id"]
+    """Delete a user.
+
+    Of what acts for the user, all that takes code from outside, sends data out or has power over nodes stops, with an
+    alert. The rest becomes yours. `warnings` names each object.
+    """
+    user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:
         _require_rights_of(call, _find(call))
-    await call.propose(DeleteUser(user_id=user_id))
-    return Response(Message(id=user_id, message="User deleted successfully"))
+    if heir == user_id:
+        raise InvalidRequest("parameter 'hand_to': expected another user than the one who is deleted")
+    heir = heir and authorise_heir(call, heir, field="parameter 'hand_to'")
+    warnings = explain_leaving(call, user_id, heir)
+    await call.propose(DeleteUser(user_id=user_id, heir=heir))
+    return Response(Message(id=user_id, message="User deleted successfully", warnings=warnings))
 
 
 async def set_password(call: Call) -> Response:
@@ -210,6 +220,7 @@ ROUTES = (
         access=Access.ADMIN,
         permission="users:delete",
         handler=delete_user,
+        parameters=(Parameter("hand_to", description="the user who gets all that acts for the deleted one"),),
         answer=Message,
         subject=_USER,
     ),

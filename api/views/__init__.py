@@ -12,6 +12,7 @@ network_policy.py  network policies
 security_policy.py  security policies; image_scan.py: vulnerabilities of images
 node.py            nodes; reboot.py: reboots of their machines
 overlay.py         the overlay network
+owner.py           objects that act without a request, with their owners
 pipeline.py        pipelines; pipeline_run.py: their runs
 preview.py         previews of pull requests
 service.py         services

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.views.container import time_or_none
 from api.views.fields import same_fields
+from api.views.owner import name_owner
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import (
     BackupResult,
@@ -81,6 +82,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
         skipped: the last backup that was left out, and why.
         verification: the status of the last one, as `status`; null before the first.
         verified_at: when the last verification has ended.
+        owner: the user for whom it acts; null if there is none.
     """
 
     name: str
@@ -104,6 +106,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
     updated_at: str
     verification: str | None = None
     verified_at: str | None = None
+    owner: str | None = None
 
 
 class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
@@ -158,6 +161,7 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         updated_at=format_utc(schedule.updated_at_s),
         verification=_status(schedule.verifying, schedule.last_verification),
         verified_at=None if schedule.last_verification is None else format_utc(schedule.last_verification.ended_at_s),
+        owner=name_owner(state, "backup-schedule", spec.name),
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.views.owner import name_owner
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.queries.image_updates import list_new_images
@@ -27,11 +28,13 @@ class ImageCheckView(Struct, frozen=True, kw_only=True):
 
     Attributes:
         problem: why a tag was not looked up, or why its image was not rolled out.
+        owner: the user for whom the updates act; null if there is none.
     """
 
     checked_at: str
     new_images: list[NewImageView]
     problem: str | None
+    owner: str | None = None
 
 
 def describe_image_check(state: State, app: App) -> ImageCheckView | None:
@@ -46,4 +49,5 @@ def describe_image_check(state: State, app: App) -> ImageCheckView | None:
             for new in list_new_images(state, app)
         ],
         problem=check.problem or None,
+        owner=name_owner(state, "image-updates", app.name),
     )

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from api.views.container import status_word, time_or_none, why
 from api.views.fields import same_fields
+from api.views.owner import name_owner
 from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.image import known_digest
@@ -23,6 +24,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
     Attributes:
         next_run_at: the next time of the schedule; null if there is none.
         skipped: the last run that was left out, and why.
+        owner: the user for whom its schedule acts; null if there is none.
     """
 
     name: str
@@ -41,6 +43,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
     skipped: str
     created_at: str
     updated_at: str
+    owner: str | None = None
 
 
 class JobDetail(JobItem, frozen=True, kw_only=True):
@@ -129,6 +132,7 @@ def job_item(state: State, job: Job) -> JobItem:
         skipped=job.skipped,
         created_at=format_utc(job.created_at_s),
         updated_at=format_utc(job.updated_at_s),
+        owner=name_owner(state, "job", job.name),
     )
 
 

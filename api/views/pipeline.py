@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from api.views.fields import same_fields
 from api.views.on_demand import OnDemand
+from api.views.owner import name_owner
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
@@ -29,6 +30,7 @@ class PipelineItem(Struct, frozen=True, kw_only=True):
     Attributes:
         last_run_status: pending, running, success, failed or canceled; null before the first run, as are the other two.
         last_run_message: why it failed.
+        owner: the user for whom it acts; null if there is none.
     """
 
     id: str
@@ -41,6 +43,7 @@ class PipelineItem(Struct, frozen=True, kw_only=True):
     last_run_status: str | None
     last_run_message: str | None
     last_run_at: str | None
+    owner: str | None = None
 
 
 class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
@@ -82,7 +85,7 @@ def last_runs(state: State) -> Mapping[str, PipelineRun]:
     return OnDemand(lambda name: next(reversed(runs_of(state, name)), None), lambda: state.pipelines)
 
 
-def pipeline_item(row: Pipeline, last: PipelineRun | None) -> PipelineItem:
+def pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineItem:
     return PipelineItem(
         id=short(row.name),
         name=short(row.name),
@@ -94,13 +97,14 @@ def pipeline_item(row: Pipeline, last: PipelineRun | None) -> PipelineItem:
         last_run_status=None if last is None else last.status.value,
         last_run_message=None if last is None else last.message,
         last_run_at=None if last is None else format_utc(last.created_at_s),
+        owner=name_owner(state, "pipeline", row.name),
     )
 
 
-def pipeline_detail(row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
+def pipeline_detail(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
     spec = row.spec
     return PipelineDetail(
-        **same_fields(PipelineItem, pipeline_item(row, last)),
+        **same_fields(PipelineItem, pipeline_item(state, row, last)),
         build_config=spec.build_config,
         deployment_config=spec.deployment_config,
         test_config=spec.test_config,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.views.owner import name_owner
 from api.views.pipeline_run import message_of
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
@@ -96,14 +97,13 @@ def describe_source(state: State, stack: str) -> StackSource | None:
     drift = None
     if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
         drift = find_drift(deployed.objects, take_fingerprints(state, stack))
-    owner = None if pipeline.owner is None else state.users.get(pipeline.owner.user_id)
     # A rollback reads a commit, but does not look at the branch.
     seen_at_s = max(pipeline.seen_at_s, 0.0 if deployed is None or deployed.is_rollback else deployed.at_s)
     return StackSource(
         repository_url=pipeline.spec.repository_url,
         branch=pipeline.spec.branch,
         path=pipeline.spec.stack_config.path,
-        owner=None if owner is None else owner.username,
+        owner=name_owner(state, "pipeline", pipeline.name),
         has_webhook=bool(pipeline.hook),
         poll_interval=pipeline.spec.poll_interval,
         commit_hash=None if deployed is None else deployed.commit.hash,

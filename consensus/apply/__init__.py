@@ -33,6 +33,7 @@ naming.py          turns the names in a command into keys of rows
 network_policy.py  network policies
 node.py            nodes; subnets.py: their part of the overlay's range
 origin.py          the conditions of a user's command, its idempotency key and its audit note
+ownership.py       the owners of objects, from their creation and when a user leaves
 pipeline.py        pipelines; pipeline_run.py: their runs
 stack.py           the checkpoints of stacks
 preview.py         previews of pull requests
@@ -124,6 +125,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DeleteLoginProvider: login_provider.delete,
     commands.RecordProviderLogin: login_provider.record_login,
     commands.RotateTokenKey: cluster.rotate_token_key,
+    commands.StepCaRotation: cluster.step_ca_rotation,
     commands.RotateMemberKey: cluster.rotate_member_key,
     commands.RaiseFeatureLevel: cluster.raise_feature_level,
     commands.AddNode: node.add,
@@ -307,6 +309,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.PushToPipeline: pipeline.push,
     commands.ReportPoll: pipeline.report_poll,
     commands.WatchStackFiles: pipeline.watch_files,
+    commands.SetOwnership: pipeline.set_ownership,
     commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,

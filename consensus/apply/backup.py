@@ -25,6 +25,7 @@ from consensus.model.event import EventType
 from consensus.model.namespace import in_command, in_url
 from consensus.model.node import NodeStatus
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.owners import explain_stop
 from consensus.store.state import State
 
 
@@ -117,9 +118,6 @@ def trigger(draft: Draft, command: TriggerBackup) -> AnyOutcome:
     schedule = draft.state.backup_schedules.get(command.name)
     if schedule is None:
         return not_found("backup schedule", command.name)
-    reason = obstacle(draft.state, schedule)
-    if reason:
-        return conflict(reason)
     return _begin(draft, schedule)
 
 
@@ -139,13 +137,13 @@ def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
         at = format_utc(draft.time_s if at_s is None else at_s)
         draft.put(replace(schedule, skipped=f"{at}: {command.skip}"))
         return Done()
-    reason = obstacle(draft.state, schedule)
-    if reason:
-        return conflict(reason)
     return _begin(draft, schedule)
 
 
-def _begin(draft: Draft, schedule: BackupSchedule) -> BackupStarted:
+def _begin(draft: Draft, schedule: BackupSchedule) -> AnyOutcome:
+    stop = explain_stop(draft.state, "backup-schedule", schedule.name, draft.time_s)
+    if reason := stop or obstacle(draft.state, schedule):
+        return conflict(reason)
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
     run = BackupRun(number=schedule.next_number, node_id=node_id, started_at_s=draft.time_s)
     draft.put(replace(schedule, running=run, next_number=run.number + 1))

@@ -8,13 +8,16 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
+from consensus.log.features import OWNERS
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ClusterImage, ImageVersion, image_id, tagged
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.image import digest_in, pinned
 from consensus.model.image_pin import images_of, named_images
 from consensus.model.job import JobSpec
-from consensus.outcomes import AnyOutcome, Done, not_found
+from consensus.model.ownership import Person
+from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, not_found
+from consensus.queries import owners
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -24,6 +27,12 @@ def push(draft: Draft, command: PushImage) -> AnyOutcome:
     """Give a name to an image. If the command names it by its digest, it gets no tag, and counts as replaced."""
     if digest_in(command.image):
         return _push_untagged(draft, command)
+    origin = draft.origin
+    if origin is not None and draft.state.feature_level >= OWNERS:
+        reason = owners.explain_guarded_image(draft.state, command.namespace, command.image)
+        pusher = Person(user_id=origin.user_id, key_id=origin.key_id)
+        if reason and not owners.may_change_nodes(draft.state, pusher, draft.time_s):
+            return Refusal(code=RefusalCode.DENIED, message=f"{reason}, so this needs permission nodes:update")
     key = image_id(command.namespace, command.image)
     row = draft.state.cluster_images.get(key)
     if row is None:

@@ -26,7 +26,7 @@ from consensus.model.event import Event, EventPosition, EventType
 from consensus.model.image_update import ImageCheck
 from consensus.model.job import Job
 from consensus.model.node import Node, RemovedNode
-from consensus.model.origin import OnceRecord
+from consensus.model.origin import OnceRecord, Origin
 from consensus.model.run import Run
 from consensus.model.service import Service
 from consensus.model.task import Task
@@ -81,7 +81,7 @@ class Draft:
     `touched_apps` are the names of the apps and jobs of which the noun itself, a task or a run was written; `written`
     are all rows that were, as (table, key): the fingerprint needs to know. `reach` are the namespaces whose rows
     the client may hear of; None: all. `before` is the State that the draft began with, and `recounted` are the
-    namespaces in which something has changed that quotas count.
+    namespaces in which something has changed that quotas count. `origin` is the request of a user, if there is one.
     """
 
     def __init__(self, state: State, *, index: int, time_s: float, command_id: CommandId) -> None:
@@ -92,6 +92,7 @@ class Draft:
         self.touched_apps: set[str] = set()
         self.written: dict[tuple[str, Any], None] = {}
         self.reach: frozenset[str] | None = None
+        self.origin: Origin | None = None
         self.recounted: frozenset[str] = frozenset()
         self.before = state
         self._command_id = command_id

@@ -18,6 +18,7 @@ from consensus.model.image_update import ImageCheck, NewImage
 from consensus.model.side_container import SideContainer
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.image_updates import list_due_images
+from consensus.queries.owners import explain_stop
 from consensus.store.state import State
 
 C = TypeVar("C", bound=AppSpec | SideContainer)
@@ -48,6 +49,8 @@ def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
     due = [] if app is None else list_due_images(draft.state, app)
     if app is None or not due:
         return conflict(f"app {command.app!r} has no new image to roll out")
+    if stop := explain_stop(draft.state, "image-updates", app.name, draft.time_s):
+        return conflict(stop)
     check, past = draft.state.image_checks[app.name], _list_past_images(draft.state, app)
     draft.put(replace(check, images=tuple(replace(new, tried=new.tried or new in due) for new in check.images)))
     found = {new.image: new.found for new in due if _pin(new) not in past}

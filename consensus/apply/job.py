@@ -30,6 +30,7 @@ from consensus.model.namespace import in_url
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
 from consensus.queries.confinement import confines
+from consensus.queries.owners import explain_stop
 from consensus.store.tenancy import compute_run_use, count_active_runs, describe_overdraft
 
 
@@ -167,7 +168,8 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
     if command.scheduled_at_s <= job.scheduled_until_s or job.spec.suspended:
         return Done()
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
-    skipped = command.skip or _make_way(draft, job) or _no_room(draft, job)
+    stop = explain_stop(draft.state, "job", job.name, draft.time_s)
+    skipped = command.skip or stop or _make_way(draft, job) or _no_room(draft, job)
     if skipped:
         at = format_utc(command.scheduled_at_s)
         draft.put_job(replace(job, skipped=f"{at}: {skipped}"))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.apply import apply_command, apply_resolved, batch, naming
+from consensus.apply import apply_command, apply_resolved, batch, naming, ownership
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
@@ -29,7 +29,7 @@ ONCE_TTL_S = 24 * 3600.0
 
 def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     """Return the draft to commit, and the outcome. A refused command only leaves an audit note."""
-    origin = entry.origin
+    origin = draft.origin = entry.origin
     if origin is None:
         outcome = _worded(draft, apply_command(draft, entry.command))
         yield from draft.count_use()
@@ -37,7 +37,10 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
         # build and deploy for users can, too.
         if type(entry.command) in (ScaleApp, PushImage, DeployPipelineRun):
             outcome = overdraft(draft) or outcome
-        return (draft.start_over() if isinstance(outcome, Refusal) else draft), outcome
+        if isinstance(outcome, Refusal):
+            return draft.start_over(), outcome
+        ownership.track(draft)
+        return draft, outcome
     remembered = _remembered(draft, origin)
     if remembered is not None:
         return draft, remembered
@@ -53,7 +56,9 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     )
     if isinstance(outcome, Refusal):
         draft = draft.start_over()
-    elif origin.once is not None:
+    else:
+        ownership.track(draft)
+    if origin.once is not None and not isinstance(outcome, Refusal):
         once = origin.once
         draft.put_once(
             OnceRecord(key=_owned(origin), fingerprint=once.fingerprint, outcome=outcome, time_s=draft.time_s)
@@ -141,4 +146,5 @@ def _note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:
         key_name="" if key is None else key.name,
         login=origin.login,
         session_id=origin.session_id,
+        objects=origin.objects,
     )

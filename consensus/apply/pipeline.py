@@ -16,19 +16,23 @@ from consensus.commands import (
     ReportPoll,
     RollBackPipeline,
     SchedulePipeline,
+    SetOwnership,
     SetPipelineHook,
     TriggerPipeline,
     UpdatePipeline,
     WatchStackFiles,
 )
+from consensus.log.features import OWNERS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.model.namespace import short
+from consensus.model.ownership import Person
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
-from consensus.queries import previews
+from consensus.queries import owners, previews
+from consensus.queries.delegates import find_delegate
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
@@ -40,6 +44,8 @@ DELIVERIES = 50
 
 
 _MOST_READ_PATHS = 200
+_RIGHTS = ("namespaces", "cluster", "nodes")
+"""From the least to the most."""
 
 
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
@@ -64,6 +70,8 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     row = replace(
         known, spec=command.spec, author_rights=command.author_rights, owner=command.owner, updated_at_s=draft.time_s
     )
+    if draft.state.feature_level >= OWNERS:
+        row = _keep_owner(draft, known, row)
     if row.spec.trigger_config != known.spec.trigger_config:
         # Due times of the new schedule before this change must not begin runs.
         row = replace(row, scheduled_until_s=draft.time_s)
@@ -73,11 +81,66 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     # The new settings may have mended the polls, or ended them.
     _put_poll_error(draft, row, "")
     if row.owner != known.owner:
-        # Their commits may be from a branch or a repository of the earlier owner's choice.
-        for run in runs_of(draft.state, row.name):
-            if run.status is PipelineRunStatus.PENDING and run.commit is not None:
-                end_as(draft, run, PipelineRunStatus.CANCELED, "the stack got another owner before this run began")
+        _cancel_chosen_commits(draft, row.name)
     _update_previews(draft, row)
+    return Done()
+
+
+def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
+    """Return the pipeline after an edit, which never raises its rights. `edited` has the rights of the editor."""
+    state, editor = draft.state, edited.owner
+    rights = min(known.author_rights, edited.author_rights, key=_RIGHTS.index)
+    delegate = find_delegate(state, "pipeline", known.name)
+    before = None if delegate is None else owners.find_ownership(state, delegate)
+    if before is None:
+        return replace(edited, author_rights=rights)
+
+    def renew(person: Person | None) -> Person | None:
+        """Return the editor in place of the same user's key that no longer works, as after the rotation of CI's key."""
+        is_same = person is not None and editor is not None and person.user_id == editor.user_id
+        return editor if person and is_same and owners.explain_dead_key(state, person, draft.time_s) else person
+
+    power = before.node_power
+    if power is not None:
+        power = replace(power, by=renew(power.by)) if edited.author_rights == "nodes" else None
+    # Scripts adopt the stack of a deleted user by saving it.
+    after = replace(before, owner=renew(before.owner) or editor, node_power=power)
+    if after != before:
+        draft.put(after)
+    if after.owner != before.owner:
+        _cancel_chosen_commits(draft, known.name)
+    return replace(edited, author_rights=rights, owner=known.owner)
+
+
+def _cancel_chosen_commits(draft: Draft, name: str) -> None:
+    """Cancel the runs whose commits or settings an earlier owner may have chosen."""
+    for run in runs_of(draft.state, name):
+        if run.status is PipelineRunStatus.PENDING and run.commit is not None:
+            end_as(draft, run, PipelineRunStatus.CANCELED, "the stack got another owner before this run began")
+        elif run.status is PipelineRunStatus.RUNNING and draft.state.feature_level >= OWNERS:
+            end_as(draft, run, PipelineRunStatus.CANCELED, "the pipeline got another owner or power during this run")
+
+
+def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
+    """Give any object an owner. Only pipelines have more to do then."""
+    row = command.row
+    delegate = find_delegate(draft.state, row.kind, row.key)
+    if delegate is None:
+        return not_found(row.kind, row.key)
+    pipeline = draft.state.pipelines[row.key] if row.kind == "pipeline" else None
+    if pipeline is not None and pipeline.preview_of is not None:
+        return _refuse_preview(pipeline.preview_of)
+    for user_id in row.user_ids:
+        if user_id not in draft.state.users:
+            return not_found("user", user_id)
+    before = owners.find_ownership(draft.state, delegate)
+    draft.put(row)
+    if pipeline is not None and (row != before or command.author_rights is not None):
+        rights = command.author_rights or pipeline.author_rights
+        pipeline = replace(pipeline, author_rights=rights, updated_at_s=draft.time_s)
+        draft.put(pipeline)
+        _cancel_chosen_commits(draft, pipeline.name)
+        _update_previews(draft, pipeline)
     return Done()
 
 
@@ -116,8 +179,9 @@ def _update_previews(draft: Draft, parent: Pipeline) -> None:
         child = find_stack_pipeline(draft.state, preview.id) if preview.status == "active" else None
         if child is not None:
             draft.put(previews.derive_pipeline(draft.state, parent, preview, child))
-            if (tenant := previews.find_tenant(draft.state, preview)) is not None:
-                draft.put_tenant(replace(tenant, resource_quotas=settings.quotas))
+            if (tenant := draft.state.find_preview_tenant(preview)) is not None:
+                payer = previews.find_payer(draft.state, parent)
+                draft.put_tenant(replace(tenant, resource_quotas=settings.quotas, payer=payer))
 
 
 def _refuse_preview(link: PreviewLink) -> Refusal:

@@ -6,7 +6,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, app, deployment, naming
+from consensus.apply import alert, app, deployment, naming, ownership
 from consensus.apply.draft import Draft
 from consensus.apply.stack import forget_checkpoint
 from consensus.commands import (
@@ -20,16 +20,19 @@ from consensus.commands import (
     EndPipelineRun,
     RerunPipeline,
 )
+from consensus.log.features import OWNERS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access, is_delegated
+from consensus.model.namespace import in_command
 from consensus.model.node import Node, NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
 from consensus.model.pipeline_run import (
     CLONE,
     DEPLOY,
+    IMAGE,
     BuiltImage,
     Commit,
     Deployed,
@@ -41,6 +44,9 @@ from consensus.model.pipeline_run import (
 from consensus.model.pipeline_stack import DeployedCommit
 from consensus.model.secret import SecretAccess
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
+from consensus.queries import owners
+from consensus.queries.delegates import has_power
+from consensus.queries.dumps import list_powers
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_drift import take_fingerprints
 from consensus.store import lookups
@@ -167,6 +173,7 @@ def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: s
     elif status is PipelineRunStatus.SUCCESS:
         resolve_alert(draft, run.pipeline)
         _record_stack(draft, ended)
+        ownership.settle_power(draft, draft.state.pipelines[run.pipeline])
     return Done()
 
 
@@ -197,6 +204,8 @@ def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
     if run is None or run.status.ended or run.is_handed_over:
         return conflict(f"run {command.run_id!r} needs no node")
+    if stop := owners.explain_stop(draft.state, "pipeline", run.pipeline, draft.time_s):
+        return end_as(draft, run, PipelineRunStatus.FAILED, stop)
     home, pipeline = map_namespaces(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
     for secret in sorted({*pipeline.spec.secrets.values()}):
         if key := find_key(home, pipeline.secret_namespace, secret):
@@ -230,12 +239,31 @@ def advance(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
     run = _current(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
+    if refusal := _beyond_owner(draft, run, command.step):
+        return refusal
     if command.commit is not None and run.commit is None:
         pipeline = draft.state.pipelines[run.pipeline]
         draft.put(replace(pipeline, newest=command.commit.tag or command.commit.hash))
     run = _at(draft, run, command.step)
     _put(draft, replace(run, commit=command.commit or run.commit, tests=command.tests or run.tests))
     return Done()
+
+
+def _beyond_owner(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
+    """Return a refusal if the pipeline's owner could not do `step` by a request."""
+    state, pipeline = draft.state, draft.state.pipelines[run.pipeline]
+    if stop := owners.explain_stop(state, "pipeline", run.pipeline, draft.time_s):
+        return conflict(stop)
+    if step == IMAGE and state.feature_level >= OWNERS and not owners.may_use_power(state, pipeline, draft.time_s):
+        image = pipeline.name_image(run.commit or Commit())
+        if reason := owners.explain_guarded_image(state, pipeline.namespace, image):
+            return conflict(f"{reason}: {_advise_grant(pipeline)}")
+    return None
+
+
+def _advise_grant(pipeline: Pipeline) -> str:
+    name = in_command(pipeline.name, pipeline.namespace)
+    return f"an admin can give the pipeline that power with `hivemind owner set pipeline {name} --node-power`"
 
 
 def _at(draft: Draft, run: PipelineRun, step: str) -> PipelineRun:
@@ -250,11 +278,14 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
     if run.deployed is not None:
         # The node has proposed it again, since the answer was lost.
         return Done()
+    if refusal := _beyond_owner(draft, run, DEPLOY):
+        return refusal
     pipeline = draft.state.pipelines[run.pipeline]
     config = pipeline.spec.deployment_config or PipelineDeployment()
     key = find_or_make_key(map_namespaces(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
-        outcome = _beyond_author(pipeline, draft.state.apps[key].spec) or _update(draft, key, config, command.image)
+        spec = draft.state.apps[key].spec
+        outcome = _beyond_author(draft, pipeline, spec) or _update(draft, key, config, command.image)
     else:
         outcome = _first(draft, pipeline, config, command.image)
     if isinstance(outcome, Refusal):
@@ -267,8 +298,13 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
     return Done()
 
 
-def _beyond_author(pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
-    """A refusal if the app has got power over its node, which the pipeline's author may not use."""
+def _beyond_author(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
+    """A refusal if the app has got power over its node, which the pipeline may not use."""
+    if draft.state.feature_level >= OWNERS:
+        if not has_power(draft.state, spec) or owners.may_use_power(draft.state, pipeline, draft.time_s):
+            return None
+        access = ", ".join(sorted(list_powers(draft.state, spec)))
+        return conflict(f"app {spec.name!r} has access to its node ({access}): {_advise_grant(pipeline)}")
     powers = () if pipeline.author_rights == "nodes" or is_delegated(spec) else host_access(spec)
     if not powers:
         return None

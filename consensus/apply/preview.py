@@ -151,16 +151,20 @@ def _start(draft: Draft, row: Preview) -> AnyOutcome:
     parent, settings = find_stack_pipeline(state, row.stack), previews.find_settings(state, row.stack)
     assert parent is not None
     assert settings is not None
+    payer = previews.find_payer(state, parent)
+    # A team must not leave its isolation by way of a preview.
+    is_isolated = settings.isolated or (payer != "" and state.tenants[payer].isolates)
     # Without an owner, since a user who owns a tenant cannot be deleted.
     own = Tenant(
         id=row.id,
         name=row.id,
-        isolation_level="network_only" if settings.isolated else "soft",
+        isolation_level="network_only" if is_isolated else "soft",
         resource_quotas=settings.quotas,
         namespaces=[row.id],
         owner_id="",
         description=f"The preview of request {row.request.number} to stack {row.stack}",
         labels={PREVIEW_LABEL: row.stack},
+        payer=payer,
         created_at_s=now_s,
         updated_at_s=now_s,
     )
@@ -191,7 +195,7 @@ def _end(draft: Draft, row: Preview, reason: str) -> None:
 
 def _empty(draft: Draft, row: Preview) -> str:
     """Delete the objects of a preview. Return why one of them stays; "" if none does."""
-    if previews.find_tenant(draft.state, row) is None:
+    if draft.state.find_preview_tenant(row) is None:
         # An admin has taken the namespace over. Only the pipeline, which cannot run on its own, is deleted.
         child = find_stack_pipeline(draft.state, row.id)
         assert child is not None
@@ -214,7 +218,7 @@ def _delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
 
 def _release(draft: Draft, row: Preview) -> AnyOutcome:
     draft.put(replace(row, has_namespace=False))
-    if previews.find_tenant(draft.state, row) is not None:
+    if draft.state.find_preview_tenant(row) is not None:
         tenant.assign(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
     own = draft.state.tenants.get(row.id)
     # It stays if an admin has given it other namespaces.

@@ -268,7 +268,8 @@ def overdraft(draft: Draft) -> Refusal | None:
         names += (schedule.spec.volume for schedule in schedules if schedule is not None)
     volumes = (draft.state.volumes.get(name) for name in names)
     namespaces = draft.recounted.union(volume.namespace for volume in volumes if volume is not None)
-    for tenant_id in sorted({draft.state.tenant_by_namespace.get(name, "") for name in namespaces}):
+    touched = [tenant for name in namespaces if (tenant := draft.state.find_tenant(name)) is not None]
+    for tenant_id in sorted({each for tenant in touched for each in (tenant.id, tenant.payer)}):
         tenant, known = draft.state.tenants.get(tenant_id), before.tenants.get(tenant_id)
         if tenant is None or known is None or known.namespaces != tenant.namespaces:
             continue

@@ -6,7 +6,7 @@ from collections.abc import Set
 
 from msgspec.structs import replace
 
-from consensus.apply import second_factor
+from consensus.apply import ownership, second_factor
 from consensus.apply.access import unknown_role
 from consensus.apply.draft import Draft
 from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
@@ -78,6 +78,9 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
         # Older nodes record the same refusal in the audit log, without the advice.
         advice = ": `hivemind tenant update --owner` names another" if draft.state.feature_level >= 5 else ""
         return conflict(f"user {user.username!r} owns tenant {owned!r}{advice}")
+    if command.heir == user.id or (command.heir and command.heir not in draft.state.users):
+        return not_found("other user", command.heir)
+    ownership.release(draft, user.id, command.heir)
     for tenant in tenants:
         draft.put_tenant(replace(tenant, members={i: role for i, role in tenant.members.items() if i != user.id}))
     draft.delete(User, user.id)

@@ -25,6 +25,7 @@ move.py            moves of running replicas
 network_policy.py  network policies
 node.py            nodes
 overlay.py         the overlay
+ownership.py       the owners of objects
 pipeline.py        pipelines and their runs
 stack.py           the way back from the deploy of a stack
 preview.py         previews of pull requests
@@ -106,6 +107,7 @@ from consensus.commands.cluster import (
     RotateJoinSecret,
     RotateMemberKey,
     RotateTokenKey,
+    StepCaRotation,
 )
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.cluster_image import Holders as Holders
@@ -158,6 +160,7 @@ from consensus.commands.node import (
 )
 from consensus.commands.node_pool import CreateNodePool, DeleteNodePool, ReportNodePool, UpdateNodePool
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay, ReportOverlay
+from consensus.commands.ownership import SetOwnership
 from consensus.commands.pipeline import (
     AdvancePipelineRun,
     AssignPipelineRun,
@@ -467,6 +470,8 @@ AnyCommand = (
     | ReportPoll
     | WatchStackFiles
     | SetStackCheckpoint
+    | SetOwnership
+    | StepCaRotation
     | RecordPullRequest
     | EndPreview
     | AdvancePreview

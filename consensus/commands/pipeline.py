@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command, CreateRow
+from consensus.model.ownership import Person
 from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, PipelineRunStatus
-from consensus.model.pipeline_stack import PipelineOwner
 from consensus.model.ssh import PinnedHostKey
 
 
@@ -19,7 +19,7 @@ class UpdatePipeline(Command, frozen=True, omit_defaults=True):
     name: str
     spec: PipelineSpec
     author_rights: AuthorRights = "nodes"
-    owner: PipelineOwner | None = None
+    owner: Person | None = None
 
 
 class DeletePipeline(Command, frozen=True):

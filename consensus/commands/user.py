@@ -23,8 +23,11 @@ class UpdateUser(Command, frozen=True):
     revoke_keys: bool = False
 
 
-class DeleteUser(Command, frozen=True):
+class DeleteUser(Command, frozen=True, omit_defaults=True):
+    """Deletes a user. `heir`: the id of the user who gets all that acts for them; "" for nobody."""
+
     user_id: str
+    heir: str = ""
 
 
 class CreateApiKey(Command, frozen=True):

@@ -54,7 +54,7 @@ from consensus.commands.certificate import (
 )
 from consensus.commands.clock import RewindSchedules
 from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, ForgetCloudMachine, ReportCloudMachine
-from consensus.commands.cluster import FoundCluster, RotateMemberKey
+from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRotation
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
@@ -73,6 +73,7 @@ from consensus.commands.node import (
 )
 from consensus.commands.node_pool import ReportNodePool
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay
+from consensus.commands.ownership import SetOwnership
 from consensus.commands.pipeline import (
     AdvancePipelineRun,
     AssignPipelineRun,
@@ -115,7 +116,7 @@ from consensus.commands.tenant import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.commands.user import UpdateUser
+from consensus.commands.user import DeleteUser, UpdateUser
 from consensus.commands.volume import (
     BindVolume,
     ClaimCopy,
@@ -186,6 +187,7 @@ from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Variant
 from consensus.model.task import TaskStatus
+from consensus.model.tenant import Tenant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGroup
@@ -264,6 +266,10 @@ VERIFIED_BACKUPS = 5
 """From this level on, backup schedules can read their backups back."""
 COMPARED_AGES = 5
 """From this level on, the cluster alerts about wrong clocks and about disks that went back to an earlier state."""
+SECRET_REFERENCES = 5
+"""From this level on, nodes expand the references to secret values in commands, variables, labels and checks."""
+OWNERS = 5
+"""From this level on, whatever acts without a request has an owner, and stops when that person lacks the rights."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -388,6 +394,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportPoll: OBSERVED_SYNC,
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
+    SetOwnership: OWNERS,
+    StepCaRotation: 5,
     EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,
     FinishHandover: 4,
@@ -531,6 +539,11 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (CancelPipelineRun, "message"): WHOLE_DEPLOYS,
     (EndBackup, "stored_number"): COMPARED_AGES,
     (BackupSpec, "verify_schedule"): VERIFIED_BACKUPS,
+    (DeleteUser, "heir"): OWNERS,
+    (Origin, "objects"): OWNERS,
+    (AuditNote, "objects"): OWNERS,
+    (Tenant, "payer"): OWNERS,
+    (Cluster, "ca_rotation"): 5,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {
@@ -565,6 +578,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DISK_REVERTED: COMPARED_AGES,
     AlertKind.CLOCK_WRONG: COMPARED_AGES,
     AlertKind.POLL_FAILED: OBSERVED_SYNC,
+    AlertKind.OWNER_LOST: OWNERS,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

@@ -36,6 +36,7 @@ forward_auth.py      another server that decides about the requests of a route
 network.py           the overlay
 address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
+ownership.py         for whom an object acts
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_stack.py    a stack as the target of a pipeline
 stack_checkpoint.py  what the last deploy of a stack has replaced
@@ -47,6 +48,8 @@ path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
 secret.py            secrets; config_file.py: config files; versions.py: their versions
+tls_settings.py      whom the cluster trusts when it connects to other servers
+secret_references.py  what stands for a secret value in the texts of a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 update_snapshot.py   the snapshots of volumes before updates of their apps

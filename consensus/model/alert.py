@@ -59,6 +59,7 @@ class AlertKind(enum.StrEnum):
     BACKUP_UNREADABLE = "backup-unreadable"
     DISK_REVERTED = "disk-reverted"
     CLOCK_WRONG = "clock-wrong"
+    OWNER_LOST = "owner-lost"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

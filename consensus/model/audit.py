@@ -18,6 +18,7 @@ class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
         login: how the user proved who they are, if not by a key: ``password``, ``totp`` or ``recovery-code`` (each with
             the password), ``provider:NAME``, ``basic`` for a password in the request itself, or ``run:PIPELINE``.
         session_id: the id of the login's token, or of the pipeline's run; "" if there is neither.
+        objects: what the request has written, or has tried to, such as ``create job shop/report``.
     """
 
     time_s: float
@@ -31,6 +32,7 @@ class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
     key_name: str = ""
     login: str = ""
     session_id: str = ""
+    objects: tuple[str, ...] = ()
 
 
 class AuditRecord(AuditNote, frozen=True, kw_only=True, omit_defaults=True):

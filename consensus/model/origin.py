@@ -39,7 +39,7 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         key_id: the API key of the request, or "". The command is refused if the key was revoked meanwhile.
         credentials_version: the user's, if the request had a token or a password; else 0. The command is refused if the
             user has another one by now.
-        login: with `session_id`, for the audit log; see `AuditNote`.
+        login: with `session_id` and `objects`, for the audit log; see `AuditNote`.
         run_id: the run of a pipeline that sent the request for the user, or "". The command is refused unless its
             attempt `run_attempt` still goes on, so an older run never overwrites a newer one.
     """
@@ -58,6 +58,7 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     session_id: str = ""
     run_id: str = ""
     run_attempt: int = 0
+    objects: tuple[str, ...] = ()
 
 
 class OnceRecord(Struct, frozen=True, kw_only=True):

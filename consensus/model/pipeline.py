@@ -13,8 +13,10 @@ from consensus.model.app_spec import MAX_REPLICAS
 from consensus.model.commit_status import CommitStatus
 from consensus.model.container import image_problems
 from consensus.model.namespace import DEFAULT, Name, short
+from consensus.model.ownership import Person
 from consensus.model.pipeline_cache import PipelineCache
-from consensus.model.pipeline_stack import DeployedCommit, PipelineOwner, PipelineStack, escape_path
+from consensus.model.pipeline_run import Commit
+from consensus.model.pipeline_stack import DeployedCommit, PipelineStack, escape_path
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
@@ -280,9 +282,9 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         deliveries: the ids of the latest requests to the webhook.
         scheduled_until_s: the last instant of the schedule that has begun a run, in Unix seconds.
         newest: the newest commit of the branch, or the newest tag, that a run was begun for.
-        author_rights: of the user who last wrote the spec. Runs do nothing that this user could not do.
+        author_rights: the least of those who have written the spec since it got its owner.
         pinned_host_key: the key that its SSH server showed at the first connection.
-        owner: of a pipeline that deploys a stack; otherwise None.
+        owner: of a stack's pipeline. From feature level 5 on, its `Ownership` takes precedence.
         preview_of: set if it deploys the preview of a pull request. Its spec then follows that of the original stack.
         deployed: the commit that the pipeline of a stack has last deployed with success.
         seen_at_s: when a poll has last read the repository, in Unix seconds, and to some minutes; 0 if none has.
@@ -302,7 +304,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     scheduled_until_s: float = 0.0
     author_rights: AuthorRights = "nodes"
     pinned_host_key: PinnedHostKey | None = None
-    owner: PipelineOwner | None = None
+    owner: Person | None = None
     preview_of: PreviewLink | None = None
     deployed: DeployedCommit | None = None
     seen_at_s: float = 0.0
@@ -325,6 +327,11 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.spec.poll_interval is not None:
             return duration_s(self.spec.poll_interval)
         return BACKUP_POLL_S if self.hook and self.spec.stack_config is not None and self.newest else None
+
+    def name_image(self, commit: Commit) -> str:
+        """Return the name under which the image of `commit` is stored."""
+        tag = re.sub(r"[^A-Za-z0-9_.-]+", "-", commit.tag or self.spec.branch).lstrip(".-")[:128] or "latest"
+        return f"{short(self.app)}:{tag}"
 
     @property
     def secret_namespace(self) -> str:

@@ -96,17 +96,6 @@ def escape_path(path: str) -> str:
     return re.sub(r"[*?\[\\!#]", r"\\\g<0>", path).replace(" ", "[ ]")
 
 
-class PipelineOwner(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Who last wrote the spec of a stack's pipeline. Each run deploys with the rights that they have then.
-
-    Attributes:
-        key_id: the API key that they used, which limits these rights; "" after a login.
-    """
-
-    user_id: str
-    key_id: str = ""
-
-
 Fingerprints = dict[str, dict[str, str]]
 """By object, such as ``app/web``: a short hash of each field that it sets."""
 

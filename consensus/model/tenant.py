@@ -103,6 +103,7 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
         owner_id: the user who may do everything in the namespaces, and who manages the members.
         members: user id → role in the namespaces.
         suspended: its containers are stopped, and nothing new may be created.
+        payer: the id of the tenant for whose quotas its use counts, too, or "". Only previews have one.
     """
 
     id: Name
@@ -116,6 +117,7 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
     description: str = ""
     labels: dict[str, str] = field(default_factory=dict)
     suspended: bool = False
+    payer: str = ""
     created_at_s: float
     updated_at_s: float
 

@@ -27,6 +27,7 @@ machine_progress.py  what a new cloud machine reports about its installation
 namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
 devices.py          which devices of a node are in use
+owners.py           whether an object may act for its owner; delegates.py: the objects that act without a request
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
 undo.py             the copies that are kept to undo a restore or a deploy
 previews.py         what is due for the previews of pull requests

@@ -116,16 +116,21 @@ def list_further_users(state: State, secret: str) -> list[str]:
         for name in state.find(lookups.PIPELINES_BY_SECRET, (namespace, short(secret)))
         if any(find_key(home, namespace, each) == secret for each in state.pipelines[name].spec.secrets.values())
     ]
-    references = {
-        **{f"alert receiver {name}": row.secret for name, row in sorted(state.alert_receivers.items())},
-        **{f"cloud provider {name}": row.secret for name, row in sorted(state.cloud_providers.items())},
-        **{f"login provider {name}": row.secret for name, row in sorted(state.login_providers.items())},
-        "the export of traces": section_of(state.settings, TracingSettings).secret,
-        "the export of logs": section_of(state.settings, LoggingSettings).secret,
-    }
-    return pipelines + [
-        user for user, reference in references.items() if reference and resolve_secret(state, reference) == secret
+    return [*pipelines, *map_cluster_users(state, secret)]
+
+
+def map_cluster_users(state: State, secret: str) -> dict[str, str]:
+    """Return the objects of the whole cluster that use a secret, each with the resource of its permissions."""
+    references = [
+        *((f"alert receiver {name}", "alert-receivers", row.secret) for name, row in state.alert_receivers.items()),
+        *((f"cloud provider {name}", "cloud-providers", row.secret) for name, row in state.cloud_providers.items()),
+        *((f"login provider {name}", "login-providers", row.secret) for name, row in state.login_providers.items()),
+        ("the export of traces", "cluster", section_of(state.settings, TracingSettings).secret),
+        ("the export of logs", "cluster", section_of(state.settings, LoggingSettings).secret),
     ]
+    # By name within each kind, as the refusals in the log have them.
+    ordered = [*sorted(references[:-2]), *references[-2:]]
+    return {user: resource for user, resource, name in ordered if name and resolve_secret(state, name) == secret}
 
 
 def resolve_secret(state: State, reference: str) -> str | None:

@@ -10,8 +10,8 @@ from typing import Any
 
 from consensus import commands
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
-from consensus.model.access import ANY
 from consensus.model.namespace import Reach
+from consensus.model.ownership import OWNED_TABLES
 from consensus.outcomes import Refusal, RefusalCode
 from consensus.store.names import NamespaceOfKey
 from consensus.store.state import State
@@ -30,17 +30,6 @@ def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
         return next((found for table in tables if (found := find_namespace(state, table, key)) is not None), None)
 
     return home
-
-
-def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
-    """Return the namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
-    namespace."""
-    kind, _, name = scope.partition("/")
-    if scope == ANY:
-        return None
-    if kind == "tenant" and name in state.tenants:
-        return frozenset(state.tenants[name].namespaces)
-    return frozenset({name}) if kind == "namespace" else frozenset()
 
 
 def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
@@ -83,6 +72,9 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
             yield command.row.namespace
         case commands.CreateService() | commands.PushImage() | commands.RemoveImageName():
             yield command.namespace
+        case commands.SetOwnership():
+            table = OWNED_TABLES[command.row.kind]
+            yield from _list_key_namespaces(state, table, command.row.key) if table in NAMED_TABLES else [None]
         case commands.ForgetRuns():
             for run_id in command.run_ids:
                 yield from _list_key_namespaces(state, "runs", run_id)

@@ -6,13 +6,13 @@ import enum
 
 from msgspec.structs import replace
 
+from consensus.log.features import OWNERS
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, is_ref
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
-from consensus.model.preview import PREVIEW_LABEL, REMEMBERED_S, Preview, PreviewLink, PreviewSettings, PullRequest
+from consensus.model.preview import REMEMBERED_S, Preview, PreviewLink, PreviewSettings, PullRequest
 from consensus.model.quantity import duration_s
-from consensus.model.tenant import Tenant
 from consensus.queries.domains import get_domain_ports
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import NAMED_TABLES
@@ -77,10 +77,12 @@ def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None
     if preview.status == "active":
         return None, ""
     if preview.has_namespace:
-        if find_stack_pipeline(state, preview.id) or (find_tenant(state, preview) and _has_objects(state, preview.id)):
+        if find_stack_pipeline(state, preview.id) or (
+            state.find_preview_tenant(preview) and _has_objects(state, preview.id)
+        ):
             return Step.EMPTY if now_s >= preview.retry_at_s else None, ""
         # The tenant isolates the containers until they have ended.
-        if not (find_tenant(state, preview) and _has_containers(state, preview.id)):
+        if not (state.find_preview_tenant(preview) and _has_containers(state, preview.id)):
             return Step.RELEASE, ""
     if preview.status == "ended":
         return Step.FORGET if not preview.has_namespace and now_s >= preview.since_s + REMEMBERED_S else None, ""
@@ -96,11 +98,20 @@ def find_due_s(state: State, preview: Preview, now_s: float) -> float:
     return min((at_s for at_s in times_s if at_s > now_s), default=NEVER)
 
 
-def find_tenant(state: State, preview: Preview) -> Tenant | None:
-    """Return the tenant that was made for `preview`; None if an admin has taken the namespace out of it."""
-    tenant = state.find_tenant(preview.id)
-    is_own = tenant is not None and tenant.id == preview.id and tenant.labels.get(PREVIEW_LABEL) == preview.stack
-    return tenant if is_own else None
+def find_payer(state: State, parent: Pipeline) -> str:
+    """Return the id of the tenant for whose quotas the previews of `parent` count; "" if only their own limit them.
+
+    They count once a member has written the stack's settings, which hold the previews' quotas.
+    """
+    is_of_team = parent.author_rights == "namespaces" and state.feature_level >= OWNERS
+    return state.tenant_by_namespace.get(parent.namespace, "") if is_of_team else ""
+
+
+def find_login_namespace(state: State, namespace: str) -> str | None:
+    """Return the stack whose registry logins the preview in `namespace` uses; None if it is none, or that of a fork."""
+    row = state.previews.get(namespace)
+    is_trusted = row is not None and row.has_namespace and not row.request.is_fork and state.find_preview_tenant(row)
+    return row.stack if row is not None and is_trusted else None
 
 
 def _find_obstacle(state: State, preview: Preview) -> str:

@@ -16,6 +16,12 @@ def find_account(state: State, issuer: str, subject: str) -> ProviderUser | None
     return next((row for row in state.provider_users.values() if (row.issuer, row.subject) == (issuer, subject)), None)
 
 
+def find_lapse_s(state: State, account: ProviderUser) -> float | None:
+    """Return the Unix time from which nothing acts for the user without a new login; None if the provider is gone."""
+    provider = find_provider(state, account.issuer)
+    return None if provider is None else account.logged_in_at_s + duration_s(provider.offline_lifetime)
+
+
 def explain_lapse(state: State, user_id: str, now_s: float) -> str:
     """Return why nothing may act for the user until their next login; "" if it may, as for every local user.
 
@@ -24,12 +30,12 @@ def explain_lapse(state: State, user_id: str, now_s: float) -> str:
     account = state.provider_users.get(user_id)
     if account is None:
         return ""
-    provider = find_provider(state, account.issuer)
-    if provider is None:
+    provider, lapse_s = find_provider(state, account.issuer), find_lapse_s(state, account)
+    if provider is None or lapse_s is None:
         return f"the login provider of user {user_id} was deleted"
     if account.is_suspended:
         return f"user {user_id} is suspended until provider {provider.name} admits them to a new login"
-    if account.logged_in_at_s + duration_s(provider.offline_lifetime) <= now_s:
+    if lapse_s <= now_s:
         return (
             f"user {user_id} must log in again: the last login was at {format_utc(account.logged_in_at_s)}, and the"
             f" offline_lifetime of provider {provider.name} is {provider.offline_lifetime}"

@@ -49,6 +49,8 @@ class Need(Struct, frozen=True):
 
 SEE_ENV = Need(Access.OPERATE, "apps:update")
 """To see the values of an app's environment variables."""
+CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
+"""To have power over nodes."""
 VERBS = ("read", "create", "update", "delete", "exec")
 RESOURCES = (
     "apps", "jobs", "containers", "logs", "services", "volumes", "secrets", "config-files", "certificates",

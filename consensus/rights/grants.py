@@ -1,5 +1,5 @@
 """What roles allow: built-in roles have an access level, custom roles a list of permissions, and members of tenants an
-access level in the tenant's namespaces."""
+access level in the tenant's namespaces. Rights in a stack's namespace also hold in its previews."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from consensus.model.access import ANY, Permission
 from consensus.model.user import ApiKey, Role, User
-from consensus.queries.namespaces import resolve_scope
 from consensus.rights.access import NAMESPACED, ROLE_ACCESS, Access, Need
 from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
+from consensus.rights.scopes import add_previews, resolve_scope
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -62,7 +62,8 @@ class Grant(Struct, frozen=True):
 
 
 def _allowed(state: State, permission: Permission) -> Allowed:
-    return Allowed(permission.verb, permission.resource, Reach(resolve_scope(state, permission.scope)))
+    scope = resolve_scope(state, permission.scope)
+    return Allowed(permission.verb, permission.resource, Reach(scope and add_previews(state, scope)))
 
 
 def of_roles(state: State, names: Iterable[str]) -> Grant:
@@ -108,7 +109,7 @@ def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
 
 def _within(state: State, roles: Mapping[str, str]) -> tuple[Within, ...]:
     return tuple(
-        Within(ROLE_ACCESS[Role(role)], Reach(frozenset(state.tenants[tenant_id].namespaces)))
+        Within(ROLE_ACCESS[Role(role)], Reach(add_previews(state, frozenset(state.tenants[tenant_id].namespaces))))
         for tenant_id, role in sorted(roles.items())
         if tenant_id in state.tenants
     )

@@ -251,6 +251,7 @@ USERS_BY_NAME: Lookup[str] = _declare("users", "name", lambda _, row: (row.usern
 API_KEYS_BY_CREATOR: Lookup[str] = _declare("api_keys", "creator", lambda _, row: (row.created_by,))
 TENANTS_BY_USER: Lookup[str] = _declare("tenants", "user", lambda _, row: (row.owner_id, *row.members))
 """By their owners and members."""
+TENANTS_BY_PAYER: Lookup[str] = _declare("tenants", "payer", lambda _, row: filter(None, (row.payer,)))
 ALERTS_BY_KIND: Lookup[str] = _declare("alerts", "kind", lambda _, row: row.topic[:1])
 ALERTS_BY_SEVERITY: Lookup[str] = _declare("alerts", "severity", lambda _, row: (row.severity,))
 

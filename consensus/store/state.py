@@ -43,9 +43,10 @@ from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import ConditionKind, Node, RemovedNode
 from consensus.model.node_pool import NodePool, NodePoolReport
 from consensus.model.origin import OnceRecord
+from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
-from consensus.model.preview import Preview
+from consensus.model.preview import PREVIEW_LABEL, Preview
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.reboot import RebootRun
@@ -204,6 +205,7 @@ class State(Struct, frozen=True, kw_only=True):
     ] = Map()
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
     last_deploys: Annotated[Map[str, StackCheckpoint], Table(key="stack", level=5)] = Map()
+    ownerships: Annotated[Map[str, Ownership], Table(key="id", level=5)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()
@@ -298,6 +300,12 @@ class State(Struct, frozen=True, kw_only=True):
         ):
             spec = with_mounts(spec, mounts)
         return spec.of_slot(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
+
+    def find_preview_tenant(self, preview: Preview) -> Tenant | None:
+        """Return the tenant that was made for `preview`; None if an admin has taken the namespace out of it."""
+        tenant = self.find_tenant(preview.id)
+        is_own = tenant is not None and tenant.id == preview.id and tenant.labels.get(PREVIEW_LABEL) == preview.stack
+        return tenant if is_own else None
 
     def find_held_image(self, image: str, namespace: str) -> ImageVersion | None:
         """Return what containers of `namespace` get as `image` from the cluster itself; None if that does not have

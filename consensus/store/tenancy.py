@@ -14,6 +14,7 @@ from consensus.model.strategy import BlueGreen
 from consensus.model.tenant import NOTHING, Tenant, Use, excess, use_of_replica
 from consensus.model.volume import Volume
 from consensus.steps import Steps, run_steps
+from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 
@@ -22,9 +23,10 @@ TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
 
 
 def use_of_tenant(state: State, tenant: Tenant) -> Use:
-    """Return the use of its namespaces, in which each volume counts once: see `consensus.queries.mirror_quota`."""
+    """Return the use of its namespaces and of its previews. Each volume counts once: see `mirror_quota`."""
     used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
-    return used.with_defaults(tenant.defaults)
+    previews = (state.tenants[key] for key in state.find(lookups.TENANTS_BY_PAYER, tenant.id))
+    return sum((use_of_tenant(state, each) for each in previews), used.with_defaults(tenant.defaults))
 
 
 def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
@@ -34,6 +36,7 @@ def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
     at a time instead.
     """
     tenant = state.find_tenant(namespace)
+    tenant = tenant and state.tenants.get(tenant.payer, tenant)
     if tenant is None or (tenant.resource_quotas.cpu_limit is None and tenant.resource_quotas.memory_limit is None):
         return None
     return tenant
@@ -44,8 +47,11 @@ def describe_overdraft(state: State, namespace: str, more: Use) -> str:
     tenant = state.find_tenant(namespace)
     if tenant is None:
         return ""
-    used = use_of_tenant(state, tenant)
-    return excess(used, used + more.with_defaults(tenant.defaults), tenant.resource_quotas)
+    for each in filter(None, (tenant, state.tenants.get(tenant.payer))):
+        used = use_of_tenant(state, each)
+        if exceeded := excess(used, used + more.with_defaults(tenant.defaults), each.resource_quotas):
+            return exceeded
+    return ""
 
 
 def use_by_namespace(state: State) -> Map[str, Use]:

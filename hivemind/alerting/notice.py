@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from consensus.encoding.timestamp import parse_deadline
-from consensus.model.alert import Alert
+from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver
+from consensus.queries.owners import explain_stop, name_subject
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
 
@@ -37,6 +38,10 @@ class Notice(Struct, frozen=True):
 def notice_for(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
     """An alert that ends before it is sent is never sent, and neither is its end."""
     sent = {row.alert.id: row.alert for row in state.sent_alerts.values() if row.receiver == receiver.name}
+    if explain_stop(state, "alert-receiver", receiver.name, now_s):
+        # Its readers must learn that no news is no longer good news.
+        last = state.alerts.get(AlertKind.OWNER_LOST.id_of(name_subject("alert-receiver", receiver.name)))
+        return Notice(begun=[] if last is None or last.id in sent else [last], ended=[], lasting=[])
     alerts = _in_order(state.alerts.values())
     audible = [alert for alert in alerts if not any(one.hides(alert, now_s) for one in state.silences.values())]
     return Notice(

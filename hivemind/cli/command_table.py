@@ -83,6 +83,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "totp": "commands.access.totp:totp",
         "context": "commands.access.context:context",
         "user": "commands.access.user:user",
+        "owner": "commands.access.owner:owner",
         "group": "commands.access.group:group",
         "role": "commands.access.role:role",
         "api-key": "commands.access.api_key:api_key",

@@ -29,6 +29,7 @@ OTHERS = (
     "/images/held",
     "/images/remove",
     "/kept-copies",
+    "/owners",
     "/restart",
     "/scale",
     "/security/scan",

@@ -14,6 +14,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.secret import Secret, SecretUnavailable
+from consensus.queries.previews import find_login_namespace
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime import oom_scores
@@ -39,7 +40,8 @@ class ClusterLogins:
     """Implements `runtime.engine.registry_login.RegistryLogins`.
 
     A secret serves only the apps of its own namespace, as in Kubernetes: otherwise users of one namespace could run the
-    private images of another. A credential helper serves all apps, but a secret takes precedence.
+    private images of another. A credential helper serves all apps, but a secret takes precedence. A preview
+    also has the logins of its stack, unless it is of a fork.
 
     Args:
         state: returns this node's newest state.
@@ -59,16 +61,16 @@ class ClusterLogins:
 
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
         state = self._state()
-        logins = map(state.secrets.__getitem__, state.find(lookups.REGISTRY_LOGINS, namespace))
-        # Of several logins for one place, the newest counts.
-        secrets = {
-            place_of(secret.host): secret
-            for secret in sorted(logins, key=lambda secret: secret.updated_at_s)
-            if secret.host is not None
-        }
-        place = best_place(image, secrets)
-        if place is not None:
-            return self._of_secret(state, place, secrets[place])
+        for home in filter(None, (namespace, find_login_namespace(state, namespace))):
+            logins = map(state.secrets.__getitem__, state.find(lookups.REGISTRY_LOGINS, home))
+            # Of several logins for one place, the newest counts.
+            secrets = {
+                place_of(secret.host): secret
+                for secret in sorted(logins, key=lambda secret: secret.updated_at_s)
+                if secret.host is not None
+            }
+            if (place := best_place(image, secrets)) is not None:
+                return self._of_secret(state, place, secrets[place])
         place = best_place(image, self._helpers)
         return None if place is None else await _ask_helper(place, self._helpers[place])
 

@@ -41,15 +41,18 @@ def fetch_all_rows(
 
     `look` gets each page.
     """
+    return connection.ask(lambda client: collect_rows(client, path, key, look=look, **query))
 
-    async def collect(client: AsyncRequests) -> list[dict[str, Any]]:
-        rows: list[dict[str, Any]] = []
-        offset: int | None = 0
-        while offset is not None:
-            data = await client.get(path, limit=_PAGE, offset=offset, **query)
-            rows += data[key]
-            look(data)
-            offset = data["pagination"]["next_offset"]
-        return rows
 
-    return connection.ask(collect)
+async def collect_rows(
+    client: AsyncRequests, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
+) -> list[dict[str, Any]]:
+    """As `fetch_all_rows`, with a client that is open already."""
+    rows: list[dict[str, Any]] = []
+    offset: int | None = 0
+    while offset is not None:
+        data = await client.get(path, limit=_PAGE, offset=offset, **query)
+        rows += data[key]
+        look(data)
+        offset = data["pagination"]["next_offset"]
+    return rows

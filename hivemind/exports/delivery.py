@@ -58,13 +58,13 @@ class Delivery:
         self.problem = ""
         self.remark = ""
 
-    def status(self, endpoint: str) -> ExportStatus:
-        """`endpoint`: where the items go; "" if nowhere."""
+    def status(self, endpoint: str, *, stop: str = "") -> ExportStatus:
+        """`endpoint`: where the items go; "" if nowhere. `stop`: why the export does not act for its owner."""
         remark = self.remark and f"some were refused: {self.remark}"
         return ExportStatus(
             name=self._name,
-            state="off" if not endpoint else "failing" if self.problem else "working",
-            message=(self.problem or remark or endpoint) if endpoint else "",
+            state="off" if not endpoint else "failing" if stop or self.problem else "working",
+            message=(stop or self.problem or remark or endpoint) if endpoint else "",
             sent=self.sent,
             dropped=self.dropped,
         )

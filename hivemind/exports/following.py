@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import trio
 
+from consensus.model.tls_settings import TRUSTED_CA
 from consensus.replica.state_machine import StateMachine
 from runtime.supervision.restarts import keep_running
 
@@ -27,9 +28,23 @@ async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callabl
             nursery.cancel_scope.cancel()
 
 
+async def follow_export(
+    fsm: StateMachine, read: Callable[[], S], explain_stop: Callable[[], str], act: Callable[[S], Awaitable[None]]
+) -> None:
+    """As `follow_settings`, but with a pause while `explain_stop` gives a reason."""
+
+    async def act_unless_stopped(seen: tuple[S, bool, object]) -> None:
+        if not seen[1]:
+            await act(seen[0])
+
+    # A target keeps its TLS context, so it must also be made again for other authorities.
+    await follow_settings(
+        fsm, lambda: (read(), bool(explain_stop()), fsm.state.settings.get(TRUSTED_CA)), act_unless_stopped
+    )
+
+
 async def _changed(fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
     """Returns when `read` returns something else than `settings`."""
-    seen = fsm.state.settings
     while read() == settings:
-        await fsm.wait_for_change(settings=seen)
-        seen = fsm.state.settings
+        # An alert comes and goes when an export stops for its owner, and goes on.
+        await fsm.wait_for_change(settings=fsm.state.settings, ownerships=fsm.state.ownerships, alerts=fsm.state.alerts)

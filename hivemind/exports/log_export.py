@@ -22,12 +22,13 @@ from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import section_of
 from consensus.model.task import HOLDER, Task, TaskState, TaskStatus
+from consensus.queries.owners import explain_stop
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_log import ContainerLog
 from hivemind.exports.courier import Courier
 from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
-from hivemind.exports.following import follow_settings
+from hivemind.exports.following import follow_export
 from hivemind.exports.log_lines import START, LogOrigin, LogPart
 from hivemind.exports.log_targets import log_target
 from hivemind.exports.positions import Positions
@@ -100,7 +101,10 @@ class LogExport:
         return self._login(settings.secret) if settings.secret else None
 
     def status(self) -> ExportStatus:
-        return self._delivery.status(self._settings().endpoint)
+        return self._delivery.status(self._settings().endpoint, stop=self._explain_stop())
+
+    def _explain_stop(self) -> str:
+        return explain_stop(self._fsm.state, "export", "logging", self._now_s())
 
     async def test(self) -> str:
         """Send one line. Returns why the target did not take it; "" if it did."""
@@ -117,7 +121,7 @@ class LogExport:
     async def run(self) -> None:
         """Until cancelled."""
         await trio.to_thread.run_sync(self._positions.load)
-        await follow_settings(self._fsm, self._settings, self._export)
+        await follow_export(self._fsm, self._settings, self._explain_stop, self._export)
 
     async def _export(self, settings: LoggingSettings) -> None:
         endpoint = self._fsm.state.settings.get("logging.endpoint")

@@ -13,10 +13,11 @@ import trio
 from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.setting import section_of
+from consensus.queries.owners import explain_stop
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports import answers, trace_formats
 from hivemind.exports.delivery import Delivery, Refused, TargetAway, TargetRefuses
-from hivemind.exports.following import follow_settings
+from hivemind.exports.following import follow_export
 from hivemind.exports.http_target import HttpTarget
 from hivemind.exports.spans import Span, SpanId
 
@@ -64,7 +65,10 @@ class TraceExport:
         self._waiting.append(span)
 
     def status(self) -> ExportStatus:
-        return self._delivery.status(self.settings().endpoint)
+        return self._delivery.status(self.settings().endpoint, stop=self._explain_stop())
+
+    def _explain_stop(self) -> str:
+        return explain_stop(self._fsm.state, "export", "tracing", self._now_s())
 
     async def test(self) -> str:
         """Send a span. Returns why the target did not take it; "" if it did."""
@@ -79,7 +83,7 @@ class TraceExport:
 
     async def run(self) -> None:
         """Until cancelled."""
-        await follow_settings(self._fsm, self.settings, self._export)
+        await follow_export(self._fsm, self.settings, self._explain_stop, self._export)
 
     async def _export(self, settings: TracingSettings) -> None:
         if not settings.endpoint:

@@ -13,6 +13,8 @@ from __future__ import annotations
 from functools import partial
 
 from consensus import clock
+from consensus.model.setting import section_of
+from consensus.model.tls_settings import TlsSettings
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
@@ -39,6 +41,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.image_updates import ImageWatcher
 from hivemind.orchestrator.loop import Orchestrator
+from hivemind.orchestrator.owner_alerts import OwnerWatcher
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
@@ -47,6 +50,7 @@ from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
 from runtime.gateway.client import ContainerGateway
+from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
@@ -56,6 +60,9 @@ class Parts:
 
     def __init__(self, core: NodeCore, membership: Membership) -> None:
         config = core.config
+        PRIVATE_CAS.set(
+            PrivateCas(lambda: section_of(core.fsm.state.settings, TlsSettings).trusted_ca, config.data_dir / "trusted")
+        )
         self.membership = membership
         self.cluster = cluster = ClusterParts(
             core,
@@ -144,7 +151,10 @@ class Parts:
             scan=self.images.scans.scan,
             wall_s=clock.now_s,
         )
+        self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
+        if tls is not None:
+            keys.ca_rotator.renew_api = tls.renew
         self.api = ApiServer(
             config,
             deps,
@@ -177,6 +187,7 @@ class Parts:
             Part("orchestrator", self.orchestrator.run),
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("image-updates", self._image_watcher.run),
+            Part("owners", self._owner_watcher.run),
             Part("reboots", self._reboots.run),
             Part("reboot-command", self._machine.run),
             *self.containers.list_parts(),

@@ -15,7 +15,8 @@ import structlog
 import trio
 
 from api.auth import run_tokens
-from api.auth.run_identity import TAKE_OVER, identify_run
+from api.auth.run_identity import advise_adoption, identify_run
+from api.formats.compose.stack_variables import read_variables
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, PermissionDenied
 from api.resources.names import get_read_need
@@ -23,18 +24,18 @@ from api.views.stack import find_files_secret
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_only_watched
-from consensus.log.features import OBSERVED_SYNC, WHOLE_DEPLOYS
+from consensus.log.features import OBSERVED_SYNC, OWNERS, WHOLE_DEPLOYS
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import StackFormat
+from consensus.queries import owners
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.replica.state_machine import StateMachine
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 from hivemind.deploying.from_checkout.start import COMMAND
 from hivemind.deploying.sops import KEY_VARIABLE
-from hivemind.node.stack_variables import read_variables
 from runtime.backoff import Backoff
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.stack_order import TRY_AGAIN, StackOrder
@@ -63,14 +64,15 @@ class StackDeploys:
     def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None:
         """Raise StepFailed unless the stack's owner may still deploy it, and read the secrets that it names."""
         try:
-            identity = identify_run(self._fsm.state, _make_claims(pipeline, run), clock.now_s())
+            identity = identify_run(self._fsm.state, _make_claims(self._fsm.state, pipeline, run), clock.now_s())
             identity.authorise_in(SEE_ENV, pipeline.namespace)
             if pipeline.spec.secrets:
                 identity.authorise_in(get_read_need("secrets"), pipeline.namespace)
         except AuthenticationFailed as error:
             raise StepFailed(error.message) from error
         except PermissionDenied as error:
-            raise StepFailed(f"the stack's owner may not deploy it: {error.message}; {TAKE_OVER}") from error
+            advice = advise_adoption(self._fsm.state, pipeline)
+            raise StepFailed(f"the stack's owner may not deploy it: {error.message}; {advice}") from error
 
     async def deploy(self, pipeline: Pipeline, run: PipelineRun, checkout: Path, progress: Progress) -> None:
         """Return when the files in `checkout` are deployed and all apps are healthy. Raises StepFailed and OSError."""
@@ -96,7 +98,7 @@ class StackDeploys:
                     age_keys=variables.values.get(KEY_VARIABLE, ""),
                     last_format=_find_format(self._fsm.state, pipeline.namespace),
                     port=listener.socket.getsockname()[1],
-                    token=run_tokens.issue(_make_claims(pipeline, run), self.key),
+                    token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
                 )
                 progress.hide([order.token])
                 give_way = partial(self._give_way, run, progress)
@@ -184,7 +186,11 @@ def _find_format(state: State, stack: str) -> StackFormat | None:
     return None if find_files_secret(state, stack) is None else "compose"
 
 
-def _make_claims(pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
-    if pipeline.owner is None:
-        raise StepFailed(f"the stack's owner was deleted; {TAKE_OVER}")
-    return run_tokens.RunClaims(run.id, run.attempt, pipeline.owner)
+def _make_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
+    """Return the claims of a run that executes `pipeline`, which may be outdated by now. Raises StepFailed."""
+    owner = owners.find_owner(state, "pipeline", pipeline.name)
+    if owner is None:
+        raise StepFailed(f"the stack's owner was deleted; {advise_adoption(state, pipeline)}")
+    if state.feature_level < OWNERS and pipeline.owner is not None:
+        owner = pipeline.owner
+    return run_tokens.RunClaims(run.id, run.attempt, owner)

@@ -11,6 +11,7 @@ from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
 from consensus.model.schedule import last_due_s, next_due_s
+from consensus.queries.owners import explain_stop
 from consensus.store.state import State
 from runtime.supervision.containment import contained
 
@@ -97,6 +98,8 @@ def _ended(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float
 def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup | None:
     spec = schedule.spec
     instant_s = last_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s, wall_s)
+    if stop := explain_stop(state, "backup-schedule", schedule.name, wall_s):
+        return None if instant_s is None else BeginBackup(schedule.name, schedule.next_number, instant_s, stop)
     reason = obstacle(state, schedule)
     if not reason:
         return BeginBackup(name=schedule.name, number=schedule.next_number, scheduled_at_s=instant_s)

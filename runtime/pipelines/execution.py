@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import tarfile
 from collections.abc import AsyncIterator
@@ -11,7 +10,7 @@ from pathlib import Path
 import trio
 
 from consensus.model.image import pinned
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import in_command
 from consensus.model.node import ConditionKind
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import CLONE, IMAGE, BuiltImage, Commit, PipelineRun
@@ -27,8 +26,6 @@ from runtime.pipelines.deploying import StackDeployer, deploy
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed, Tools, repository_of
-
-_NOT_IN_TAG = re.compile(r"[^A-Za-z0-9_.-]+")
 
 
 class Execution:
@@ -162,8 +159,7 @@ class Execution:
                 raise StepFailed(f"{IMAGE}: there is no {name} in the repository, so there is no image to deploy")
             return
         await self._progress.begin(IMAGE)
-        tag = _NOT_IN_TAG.sub("-", commit.tag or self._spec.branch).lstrip(".-")[:128] or "latest"
-        image = f"{short(self._pipeline.app)}:{tag}"
+        image = self._pipeline.name_image(commit)
         args: dict[str, str | None] = {**self._variables(commit), **options.build_args}
         confined = self._pipeline.author_rights == "namespaces"
         if confined and (obstacle := find_obstacle(context.dockerfile, args)):

@@ -221,7 +221,7 @@ GROUPS: Mapping[str, str] = {
     "image_scans": "security",
     "second_factors": "access",
     **dict.fromkeys(("alerts", "health", "upkeep", "upgrades", "config", "cluster_keys"), "cluster"),
-    **dict.fromkeys(("auth", "users", "groups", "roles", "audit"), "access"),
+    **dict.fromkeys(("auth", "users", "owners", "groups", "roles", "audit"), "access"),
     **dict.fromkeys(("login_providers", "single_sign_on", "route_logins"), "access"),
     **dict.fromkeys(("alert_receivers", "silences"), "observability"),
     **dict.fromkeys(("cloud_instances", "cloud_providers", "node_pools"), "cloud"),

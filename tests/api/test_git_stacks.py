@@ -84,7 +84,7 @@ async def test_older_nodes_and_the_pipeline_of_an_app_are_in_the_way(admin: Any,
     assert (await admin.send("POST", "/cicd/pipelines", {**body, "name": "other"}))[0] == 400
 
 
-async def test_whoever_writes_the_settings_owns_them_and_viewers_change_nothing(admin: Any, world: Any) -> None:
+async def test_whoever_connects_a_repository_owns_the_stack_and_viewers_change_nothing(admin: Any, world: Any) -> None:
     await follow(admin, stack_config={"variables": {"TOKEN": "t0ken"}})
     await execute(world, services=SERVICES)
     await push(world, "b")
@@ -99,6 +99,8 @@ async def test_whoever_writes_the_settings_owns_them_and_viewers_change_nothing(
     settings = await olga.get("/cicd/pipelines/shop")
     assert (await olga.send("PUT", "/cicd/pipelines/shop", {**settings, "stack_config": None}))[0] == 400
     assert (await olga.send("PUT", "/stacks/shop/source", settings))[0] == 200
+    assert (await read_source(vera))["owner"] == "admin"
+    assert (await olga.send("PUT", "/cicd/pipelines/shop/owner"))[0] == 200
     assert (await read_source(vera))["owner"] == "olga"
 
 

@@ -92,6 +92,7 @@ FIELDS = {
     **{f"GET {noun.path_of_one}": noun.single for noun in NOUNS if isinstance(noun, PlainNoun)},
 }
 WITHOUT = {
+    "GET /owners": "the objects have their owners as fields",
     "GET /apps/{app_name}/logs": BYTES,
     "GET /stacks/{stack_name}/logs": BYTES,
     "GET /helm/releases/{release_name}": "its values and objects are encrypted, and need a request of their own",

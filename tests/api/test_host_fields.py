@@ -429,4 +429,9 @@ async def test_a_pipeline_does_not_deploy_an_app_that_has_got_power_since(shop: 
     deploy = commands.DeployPipelineRun(run_id=run, attempt=1, image=image)
     assert "privileged" in (await shop.world.propose(deploy)).message
     await done(shop.admin, "PUT", "/cicd/pipelines/web", pipeline)
-    assert await shop.world.propose(deploy) == Done()
+    assert "--node-power" in (await shop.world.propose(deploy)).message
+    await done(shop.admin, "PUT", "/cicd/pipelines/web/owner", {"node_power": True})
+    assert "has ended" in (await shop.world.propose(deploy)).message
+    run = (await shop.sue.send("POST", "/cicd/pipelines/web/trigger"))[1]["run_id"]
+    await shop.world.propose(commands.AssignPipelineRun(run_id=run, node_id="node-1"))
+    assert await shop.world.propose(commands.DeployPipelineRun(run_id=run, attempt=1, image=image)) == Done()

@@ -81,7 +81,7 @@ async def test_each_route_finds_its_named_row_in_the_requested_namespace(
     if route.reads:
         assert "default" not in text
         assert not text or "shop" in text or "/" not in text
-    elif status < 300 and route.replicated and not route.path.endswith(("/resume", "/start")):
+    elif status < 300 and route.replicated and not route.path.endswith(("/resume", "/start", "/owner")):
         assert after["shop"] != before["shop"]
         assert "shop/" not in text
     if "{run_id}" not in route.path:

@@ -18,6 +18,7 @@ from consensus.model.preview import REMEMBERED_S, name_preview
 from consensus.outcomes import Refusal
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
+from hivemind.credentials.registry_logins import ClusterLogins
 from hivemind.orchestrator import pipelines, previews
 from runtime.pipelines.notice import commit_status
 from tests.api.conftest import NOW_S
@@ -332,16 +333,62 @@ async def test_a_preview_that_cannot_be_isolated_waits(shop):
     assert not shop.state.tenants
 
 
-async def test_a_member_of_a_tenant_cannot_turn_previews_on(shop, make_client):
+async def join_team(shop, make_client, **tenant):
+    await shop.must("POST", "/tenants", {"name": "red", "namespaces": ["shop"], **tenant})
+    await shop.must(
+        "POST", "/tenants/red/members", {"username": "tina", "password": "tina-password", "role": "operator"}
+    )
+    return make_client(shop.world, await shop.world.login("tina"))
+
+
+async def test_a_team_turns_previews_on_within_its_own_quota(shop, make_client):
+    tina = await join_team(shop, make_client, resource_quotas={"max_containers": 3})
+    assert (await tina.send("PUT", PIPELINE, shop.describe(SETTINGS | {"quotas": {"max_containers": 100}})))[0] == 200
+    await shop.send(github())
+    await shop.settle()
+
+    async def deploy(namespace, name, replicas):
+        return await tina.send(
+            "POST", "/deploy", {"name": name, "namespace": namespace, "image": "x", "replicas": replicas}
+        )
+
+    assert (await deploy("shop-pr-7", "a", 2))[0] < 300
+    for namespace in ("shop", "shop-pr-7"):
+        status, error = await deploy(namespace, "b", 2)
+        assert (status, "quota of tenant 'red'" in error["message"]) == (409, True)
+    assert (await deploy("shop", "b", 1))[0] < 300
+
+
+async def test_a_team_reads_the_runs_of_its_previews_and_no_others(shop, make_client):
+    tina = await join_team(shop, make_client)
+    runs = "/cicd/pipelines/shop-pr-7/runs?namespace=shop-pr-7"
+    await shop.send(github())
+    await shop.settle()
+    (run,) = (await tina.get(runs))["runs"]
+    assert (await tina.get(runs.replace("?", f"/{run['id']}/log?")))["lines"] == []
+    await shop.must("POST", "/deploy", {"name": "web", "namespace": "shop-pr-8", "image": "x"})
+    assert (await tina.send("GET", "/apps/web?namespace=shop-pr-8"))[0] == 404
+
+
+@pytest.mark.parametrize(("head", "has_login"), [(1, True), (2, False)], ids=["branch", "fork"])
+async def test_a_preview_pulls_with_the_logins_of_its_stack_unless_it_is_of_a_fork(shop, head, has_login):
+    login = {"name": "hub", "namespace": "shop", "type": "registry", "host": "registry.test", "username": "ann"}
+    await shop.must("POST", "/security/secrets/create", login | {"value": "pw"})
+    await shop.configure(forks=True)
+    await shop.send(github(head=head))
+    assert await shop.list_statuses() == {7: "deploying"}
+    logins = ClusterLogins(lambda: shop.state, shop.world.deps.secret_values.open, {})
+    assert (await logins.login_for("registry.test/web", "shop-pr-7") is not None) == has_login
+
+
+async def test_before_the_upgrade_a_member_of_a_tenant_cannot_start_previews(make_world, make_client):
+    world = make_world()
+    await world.found(feature_level=4)
+    shop = await Shop(world, make_client(world, await world.login())).open()
     await shop.must("POST", "/tenants", {"name": "red", "namespaces": ["shop"], "owner_id": "vera"})
     vera = make_client(shop.world, await shop.world.login("vera"))
     status, error = await vera.send("PUT", PIPELINE, shop.describe(SETTINGS))
     assert (status, error["message"].startswith("stack_config.previews: ")) == (403, True)
-
-
-async def test_a_member_of_a_tenant_gets_no_webhook_secret_with_which_to_start_previews(shop, make_client):
-    await shop.must("POST", "/tenants", {"name": "red", "namespaces": ["shop"], "owner_id": "vera"})
-    vera = make_client(shop.world, await shop.world.login("vera"))
     assert (await vera.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] == 403
     await shop.must("PUT", PIPELINE, shop.describe(None))
     assert (await vera.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] == 201

@@ -122,6 +122,7 @@ async def test_commits_of_an_earlier_owners_choice_do_not_get_the_rights_of_the_
     waiting = list_runs(world)[-1]
 
     world.clock.now_s += 1
+    await admin.send("PUT", "/cicd/pipelines/shop/owner", {"owner": "admin", "node_power": True})
     await admin.send("PUT", "/stacks/shop/source", {"repository_url": URL})
     assert world.fsm.state.pipeline_runs[waiting.id].status is PipelineRunStatus.CANCELED
     await execute(world, "c", failure="deploy: the registry is away")

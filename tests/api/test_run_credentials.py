@@ -114,7 +114,7 @@ async def test_the_key_that_saved_the_stack_expires(world, admin):
     [
         (("PUT", "/users/olga/role", {"role": "viewer"}), 403, "olga has role viewer"),
         (("DELETE", "/users/olga"), 401, "owner was deleted"),
-        (("PUT", "/cicd/pipelines/shop", SPEC), 401, "another owner"),
+        (("PUT", "/cicd/pipelines/shop/owner"), 401, "has ended"),
         (("DELETE", "/cicd/pipelines/shop"), 401, "has ended"),
     ],
 )

@@ -14,6 +14,7 @@ from consensus.model.alert_receiver import AlertReceiver, Silence, WebhookTarget
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget, S3Target
 from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrder, IssuedCertificate
+from consensus.model.cluster import CaRotation
 from consensus.model.config_file import ConfigFile
 from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy, copy_id
 from consensus.model.dependency import Dependency
@@ -26,6 +27,7 @@ from consensus.model.login_provider import GroupMapping, LoginProvider
 from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.node import NodeStatus, Taint
+from consensus.model.ownership import Ownership, Person
 from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
@@ -517,7 +519,18 @@ _SELDOM: list[_Maker] = [
     _report_copies,
     lambda rng, _: c.CreateUser(_user(rng)),
     lambda rng, _: c.UpdateUser(rng.choice(_USERS), password_hash="h2", role=rng.choice([None, *Role])),
+    lambda rng, state: c.StepCaRotation(
+        rotation=CaRotation(step=rng.randint(1, 3), lasting_key_sealed=b"lasting"),
+        certificate_pem=b"ca",
+        key_sealed=b"key",
+        in_place_of=b"key",
+        ready=sorted(state.nodes),
+    ),
     lambda rng, _: c.DeleteUser(rng.choice(_USERS)),
+    lambda rng, _: c.DeleteUser(rng.choice(_USERS), heir=rng.choice(_USERS)),
+    lambda rng, _: c.SetOwnership(
+        Ownership(kind="pipeline", key=rng.choice(_PIPELINES), owner=Person(user_id=rng.choice(_USERS)))
+    ),
     lambda rng, _: c.CreateApiKey(_key(rng)),
     lambda rng, _: c.DeleteApiKey(rng.choice("ab")),
     lambda rng, _: c.RevokeToken(rng.choice("xyz"), rng.choice([1.0, 1e9])),

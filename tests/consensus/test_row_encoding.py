@@ -35,10 +35,13 @@ _LEAVES: Mapping[Any, list[Any]] = {
 RENAMED = {
     "consensus.model.volume_copy": "consensus.model.copy_record",
     "PoolReport": "StoragePoolReport",
+    "PipelineOwner": "Person",
     "RunState": "PipelineRunStatus",
     "RunStatus": "JobRunStatus",
 }
 """Today's names of the last release's modules and types."""
+MOVED = {"Person": "consensus.model.ownership"}
+"""The modules of types that have left theirs."""
 list_fields = cache(msgspec.structs.fields)
 
 
@@ -105,7 +108,7 @@ def make_twins(kind: Any, rng: random.Random) -> tuple[Any, Any]:
 
 def find_todays(kind: type) -> Any:
     module, name = (RENAMED.get(each, each) for each in (kind.__module__, kind.__name__))
-    return getattr(import_module(module), name)
+    return getattr(import_module(MOVED.get(name, module)), name)
 
 
 @given(seed=st.integers(0, 2**32))

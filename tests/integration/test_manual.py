@@ -44,6 +44,7 @@ GIVEN = {
         echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: page}, data: {title: Shop}}' > configs/page.yaml
     """,
     "machines": "hivemind run --name db -n shop hivemind/whoami",
+    "owners": "hivemind pipeline create web --repository https://git.invalid/ann/web",
     "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf",
     "volume-backups": """
         echo secret > key.txt

@@ -8,11 +8,11 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.admission.host_access.delegates import authorise_guarded, authorise_secret_of_others
 from api.admission.host_access.dumps import authorise_schedule
 from api.admission.host_access.fields import Finding, find_restricted
 from api.admission.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
 from api.admission.host_access.programs import (
-    PERMISSION,
     Author,
     authorise_control,
     authorise_engine,
@@ -23,6 +23,7 @@ from api.admission.host_access.quota import refuse_replica_volumes
 from api.admission.host_access.values import Scene
 from api.http.errors import Conflict, PermissionDenied
 from consensus import commands
+from consensus.log.features import OWNERS
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.host_access import host_access
 from consensus.model.image import image_fields
@@ -71,7 +72,7 @@ def authorise_values(
         present = {finding.key for finding in find_restricted(before, scene, prefix)}
         added = [finding for finding in added if finding.key not in present]
     if added and not author.may_change_nodes:
-        raise PermissionDenied(_explain(added))
+        raise PermissionDenied(_explain(added, author.lacked_permission))
     if hard is not None and (paths := {each.path for each in added if each.is_power} - _refused_by_cluster(value)):
         raise Conflict(
             f"{listed(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose isolation_level hard"
@@ -86,14 +87,14 @@ def _refused_by_cluster(value: Struct) -> set[str]:
     return {"type"} if isinstance(value, Volume) else set()
 
 
-def _explain(findings: Iterable[Finding]) -> str:
+def _explain(findings: Iterable[Finding], permission: str) -> str:
     by_reason: dict[str, list[str]] = {}
     for finding in findings:
         by_reason.setdefault(finding.reason, []).append(finding.path)
     return "; ".join(
-        f"{listed(paths)}: {reason}, so this needs permission {PERMISSION}"
+        f"{listed(paths)}: {reason}, so this needs permission {permission}"
         if reason
-        else f"{listed(paths)}: containers with access to their node need permission {PERMISSION}"
+        else f"{listed(paths)}: containers with access to their node need permission {permission}"
         for reason, paths in list(by_reason.items())[:3]
     )
 
@@ -187,6 +188,7 @@ def _roll_back(state: State, author: Author, command: commands.RollbackDeploymen
 def _update_secret(state: State, author: Author, command: commands.UpdateSecret) -> None:
     if command.value is not None:
         _authorise_data(state, author, "secrets", command.name, "value")
+        authorise_secret_of_others(state, author, command.name)
 
 
 def _update_config_file(state: State, author: Author, command: commands.UpdateConfigFile) -> None:
@@ -216,18 +218,23 @@ def _create_pipeline(state: State, author: Author, command: commands.CreatePipel
 def _update_pipeline(state: State, author: Author, command: commands.UpdatePipeline) -> None:
     if (known := state.pipelines.get(command.name)) is not None:
         _authorise_pipeline(state, author, replace(known, spec=command.spec))
+        authorise_guarded(state, author, known, "settings")
 
 
 def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipelineHook) -> None:
-    """Whoever has the webhook's secret can start previews of any commit."""
+    """Whoever has the webhook's secret can start previews of any commit, and make an app's pipeline build one."""
     known = state.pipelines.get(command.name)
     if known is not None and author.reach.holds(known.namespace):
-        _authorise_previews(author, known)
+        _authorise_previews(state, author, known)
+        if known.spec.stack_config is None:
+            authorise_guarded(state, author, known, "webhook")
 
 
-def _authorise_previews(author: Author, pipeline: Pipeline) -> None:
+def _authorise_previews(state: State, author: Author, pipeline: Pipeline) -> None:
+    """From level 5 on, the previews of a member's settings count for the quotas of the member's tenant."""
     stack = pipeline.spec.stack_config
-    if stack is not None and stack.previews is not None and not author.reach.everywhere:
+    has_previews = stack is not None and stack.previews is not None
+    if has_previews and not author.reach.everywhere and state.feature_level < OWNERS:
         raise PermissionDenied(
             "stack_config.previews: each preview gets a new namespace with a quota of its own, so this needs the"
             " permission to deploy in all namespaces, which role operator has"
@@ -236,7 +243,7 @@ def _authorise_previews(author: Author, pipeline: Pipeline) -> None:
 
 def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
     authorise_values(state, author, pipeline.namespace, pipeline.spec)
-    _authorise_previews(author, pipeline)
+    _authorise_previews(state, author, pipeline)
     app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
         authorise_control(state, author, app.spec, "deployment_config")

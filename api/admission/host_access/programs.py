@@ -20,16 +20,15 @@ from consensus.log.features import CONFINED_WORKLOADS
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import PROCESS, process_lacks
 from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.strategy import Strategy
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.rights.access import Access, Need
+from consensus.rights.access import CHANGE_NODES
 from consensus.rights.reach import EVERYWHERE, Reach
 from consensus.store.state import State
 
-CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
 PERMISSION = f"{CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} has"
 _SHOWN = 5
 
@@ -42,7 +41,17 @@ class Author(Struct, frozen=True):
 
     @property
     def may_change_nodes(self) -> bool:
-        return not self.identity.without_run.reach(CHANGE_NODES).nowhere
+        run = self.identity.run
+        return not self.identity.reach(CHANGE_NODES).nowhere if run is None else run.node_power
+
+    @property
+    def lacked_permission(self) -> str:
+        """The permission for power over nodes, and how to get it, for refusals."""
+        run = self.identity.run
+        if run is None or not run.may_be_granted:
+            return PERMISSION
+        command = f"hivemind owner set pipeline {in_command(run.pipeline, run.namespace)} --node-power"
+        return f"{CHANGE_NODES.permission}, which an admin grants to the stack with `{command}`"
 
 
 def listed(paths: Iterable[str]) -> str:
@@ -75,7 +84,7 @@ def authorise_program(
     if find_powers(state, spec) and (wanted := _describe(state, spec)) not in known:
         changed += [path for path in {**wanted, **known[0]} if wanted.get(path) != known[0].get(path)]
     if changed:
-        raise _guarded(listed(changed), before, powers.values())
+        raise _guarded(author, listed(changed), before, powers.values())
 
 
 def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]) -> Iterator[WorkloadSpec]:
@@ -112,13 +121,13 @@ def authorise_entry(state: State, author: Author, task: Task, what: str) -> None
 def authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
     """Raise PermissionDenied if the containers of `spec` have power over their node that the user has not."""
     if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
-        raise _guarded(what, spec, powers.values())
+        raise _guarded(author, what, spec, powers.values())
 
 
-def _guarded(what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
+def _guarded(author: Author, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
     return PermissionDenied(
         f"{what}: {short(spec.name)!r} has access to its node ({listed(powers)}), so this needs permission"
-        f" {PERMISSION}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
+        f" {author.lacked_permission}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
     )
 
 

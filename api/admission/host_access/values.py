@@ -27,9 +27,10 @@ from consensus.model.urls import server_problems
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.domains import get_domain_ports
-from consensus.queries.namespaces import map_namespaces, resolve_scope
+from consensus.queries.namespaces import map_namespaces
 from consensus.queries.node_addresses import is_of_node
 from consensus.rights.reach import Reach
+from consensus.rights.scopes import resolve_scope
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State

@@ -19,7 +19,6 @@ from hivemind.cli.connection.link import Link, find_link
 from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
 from hivemind.cli.exits import LIST_NAMESPACES
 from hivemind.client import Basic, Token
-from hivemind.terminal.interruptible import run_interruptible
 
 if TYPE_CHECKING:
     from socket import socket
@@ -150,6 +149,7 @@ class Session(Struct, frozen=True, dict=True):
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
         """Call `work` with a client under trio, and return its result."""
+        from hivemind.terminal.interruptible import run_interruptible
 
         async def with_client() -> T:
             async with self.make_client(anonymous=anonymous) as client:

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATES, Outputs, Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.terminal.interruptible import run_interruptible
 from hivemind.terminal.printing import format_cell, get_field, show
 from hivemind.terminal.remarks import print_remark
 from hivemind.terminal.table import escape_controls
@@ -385,6 +384,8 @@ def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
 
 def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
     import trio
+
+    from hivemind.terminal.interruptible import run_interruptible
 
     before: Sequence[Row] | None = None
     try:

@@ -107,6 +107,10 @@ class AsyncClusterMethods(AsyncOperations):
         """Replace all gossip keys by a new one."""
         return typed(await self.post("/cluster/rotate-keys"), models.GossipKeyChanged)
 
+    async def rotate_ca(self) -> models.GossipKeyChanged:
+        """Replace the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work."""
+        return typed(await self.post("/cluster/rotate-ca"), models.GossipKeyChanged)
+
     async def rotate_secrets_key(self) -> models.GossipKeyChanged:
         """Replace the key that encrypts secrets in the cluster's state and in its backups."""
         return typed(await self.post("/cluster/rotate-secrets-key"), models.GossipKeyChanged)

@@ -65,9 +65,13 @@ class SyncAccessMethods(SyncOperations):
         """Get a user."""
         return typed(self.get(f"/users/{path_part(user_id)}"), models.User)
 
-    def delete_user(self, user_id: str) -> models.Done:
-        """Delete a user."""
-        return typed(self.delete(f"/users/{path_part(user_id)}"), models.Done)
+    def delete_user(self, user_id: str, *, hand_to: str | None = None) -> models.Done:
+        """Delete a user.
+
+        Of what acts for the user, all that takes code from outside, sends data out or has power over nodes stops,
+        with an alert. The rest becomes yours. `warnings` names each object.
+        """
+        return typed(self.delete(f"/users/{path_part(user_id)}", hand_to=hand_to), models.Done)
 
     def set_password(
         self, user_id: str, password: str, *, current_password: str | None = None, keep_api_keys: bool | None = None
@@ -79,6 +83,55 @@ class SyncAccessMethods(SyncOperations):
     def set_role(self, user_id: str, role: str) -> models.Done:
         """Set the role of a user."""
         return typed(self.put(f"/users/{path_part(user_id)}/role", {"role": role}), models.Done)
+
+    def owned(self, **query: Scalar) -> Page[models.Owned]:
+        """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and
+        exports.
+        """
+        return self.list_of("/owners", "objects", models.Owned, query)
+
+    def set_pipeline_owner(
+        self, owner_id: str, *, owner: str | None = None, node_power: bool | None = None
+    ) -> models.Owner:
+        """Give a pipeline or a stack from git an owner, or power over nodes."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put(f"/cicd/pipelines/{path_part(owner_id)}/owner", body), models.Owner)
+
+    def set_job_owner(self, name: str, *, owner: str | None = None, node_power: bool | None = None) -> models.Owner:
+        """Give a job with a schedule an owner."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put(f"/jobs/{path_part(name)}/owner", body), models.Owner)
+
+    def set_backup_schedule_owner(
+        self, name: str, *, owner: str | None = None, node_power: bool | None = None
+    ) -> models.Owner:
+        """Give a backup schedule an owner."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put(f"/backup-schedules/{path_part(name)}/owner", body), models.Owner)
+
+    def set_image_updates_owner(
+        self, name: str, *, owner: str | None = None, node_power: bool | None = None
+    ) -> models.Owner:
+        """Give the image updates of an app an owner."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put(f"/apps/{path_part(name)}/image-updates/owner", body), models.Owner)
+
+    def set_alert_receiver_owner(
+        self, name: str, *, owner: str | None = None, node_power: bool | None = None
+    ) -> models.Owner:
+        """Give a receiver of alerts an owner."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put(f"/alert-receivers/{path_part(name)}/owner", body), models.Owner)
+
+    def set_logging_owner(self, *, owner: str | None = None, node_power: bool | None = None) -> models.Owner:
+        """Give the export of logs an owner."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put("/observability/logging/owner", body), models.Owner)
+
+    def set_tracing_owner(self, *, owner: str | None = None, node_power: bool | None = None) -> models.Owner:
+        """Give the export of traces an owner."""
+        body = given({"owner": owner, "node_power": node_power})
+        return typed(self.put("/observability/tracing/owner", body), models.Owner)
 
     def begin_totp(self, password: str) -> models.TotpSecret:
         """Create the secret of your second factor. It counts only after its confirmation."""

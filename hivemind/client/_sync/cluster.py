@@ -105,6 +105,10 @@ class SyncClusterMethods(SyncOperations):
         """Replace all gossip keys by a new one."""
         return typed(self.post("/cluster/rotate-keys"), models.GossipKeyChanged)
 
+    def rotate_ca(self) -> models.GossipKeyChanged:
+        """Replace the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work."""
+        return typed(self.post("/cluster/rotate-ca"), models.GossipKeyChanged)
+
     def rotate_secrets_key(self) -> models.GossipKeyChanged:
         """Replace the key that encrypts secrets in the cluster's state and in its backups."""
         return typed(self.post("/cluster/rotate-secrets-key"), models.GossipKeyChanged)

@@ -27,6 +27,7 @@ manifests      manifests
 namespaces     namespaces
 nodes          nodes, services, volumes, network policies, and the health of all
 observability  exports to other systems, and receivers of alerts
+owners         owners
 pipelines      pipelines
 previews       previews
 secrets        secrets
@@ -246,6 +247,10 @@ from hivemind.client.models.observability import (
     Tracing,
     TracingExport,
 )
+from hivemind.client.models.owners import (
+    Owned,
+    Owner,
+)
 from hivemind.client.models.page import (
     Done,
     Page,
@@ -425,6 +430,8 @@ __all__ = [
     "OperationResult",
     "Overlay",
     "OverlayNode",
+    "Owned",
+    "Owner",
     "Page",
     "PendingFailover",
     "Permission",

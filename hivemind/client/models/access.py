@@ -237,6 +237,7 @@ class AuditRecord(Struct, frozen=True, kw_only=True):
         login: how the user logged in: ``password``, ``totp``, ``recovery-code`` or ``provider:NAME``; ``basic`` for a
             password in the request itself, ``run:PIPELINE`` for a pipeline's run; empty for an API key.
         session_id: the same for a login and all requests with its token; for a pipeline's run, its id.
+        objects: what the request has written, or has tried to, such as ``create job shop/report``.
     """
 
     id: int
@@ -252,6 +253,7 @@ class AuditRecord(Struct, frozen=True, kw_only=True):
     key_name: str = ""
     login: str = ""
     session_id: str = ""
+    objects: list[str] = field(default_factory=list)
 
 
 class RememberedEvent(Struct, frozen=True, kw_only=True):

@@ -224,11 +224,13 @@ class ImageCheck(Struct, frozen=True, kw_only=True):
 
     Attributes:
         problem: why a tag was not looked up, or why its image was not rolled out.
+        owner: the user for whom the updates act; null if there is none.
     """
 
     checked_at: datetime
     new_images: list[NewImage]
     problem: str | None
+    owner: str | None = None
 
 
 class Severities(Struct, frozen=True, kw_only=True):

@@ -20,6 +20,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
         skipped: the last backup that was left out, and why.
         verification: the status of the last one, as `status`; null before the first.
         verified_at: when the last verification has ended.
+        owner: the user for whom it acts; null if there is none.
     """
 
     name: str
@@ -43,6 +44,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
     contents: str = ""
     verification: str | None = None
     verified_at: datetime | None = None
+    owner: str | None = None
 
 
 class BackupResult(Struct, frozen=True, kw_only=True):

@@ -15,6 +15,7 @@ class Job(Struct, frozen=True, kw_only=True):
     Attributes:
         next_run_at: the next time of the schedule; null if there is none.
         skipped: the last run that was left out, and why.
+        owner: the user for whom its schedule acts; null if there is none.
     """
 
     name: str
@@ -33,6 +34,7 @@ class Job(Struct, frozen=True, kw_only=True):
     last_run_at: datetime | None = None
     next_run_at: datetime | None = None
     skipped: str = ""
+    owner: str | None = None
 
 
 class JobAnswer(Struct, frozen=True, kw_only=True):

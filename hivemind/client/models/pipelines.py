@@ -15,6 +15,7 @@ class Pipeline(Struct, frozen=True, kw_only=True):
     Attributes:
         last_run_status: pending, running, success, failed or canceled; null before the first run, as are the other two.
         last_run_message: why it failed.
+        owner: the user for whom it acts; null if there is none.
     """
 
     id: str
@@ -27,6 +28,7 @@ class Pipeline(Struct, frozen=True, kw_only=True):
     last_run_status: str | None
     last_run_message: str | None
     last_run_at: datetime | None
+    owner: str | None = None
     message: str
     warnings: list[str] = field(default_factory=list)
 
@@ -59,6 +61,7 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
     last_run_status: str | None
     last_run_message: str | None
     last_run_at: datetime | None
+    owner: str | None = None
     build_config: dict[str, Any]
     deployment_config: dict[str, Any] | None
     test_config: dict[str, Any]

@@ -12,6 +12,7 @@ import { Machines } from "./pages/machines.js";
 import { Network } from "./pages/network.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview } from "./pages/overview.js";
+import { Owners } from "./pages/owners.js";
 import { Pipelines } from "./pages/pipelines.js";
 import { Configs, Secrets } from "./pages/secrets.js";
 import { Settings } from "./pages/settings.js";
@@ -68,6 +69,7 @@ export const SECTIONS = [
     title: "Administration",
     entries: [
       { path: "users", name: "Users", icon: "users", needs: "GET /users", page: Users },
+      { path: "owners", name: "Owners", icon: "users", needs: "GET /owners", page: Owners },
       { path: "tenants", name: "Tenants", icon: "tenants", needs: "GET /tenants", page: Tenants },
       { path: "settings", name: "Settings", icon: "settings", needs: "GET /config", page: Settings },
     ],

@@ -26,6 +26,7 @@ PROCESS = (
     "namespaces",
     "networking",
     "overlay",
+    "owners",
     "ports",
     "prometheus",
     "rollouts",

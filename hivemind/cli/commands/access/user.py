@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import SEVERAL, add_list, add_request, run_for_each
+from hivemind.client.address import path_part
+from hivemind.deploying.connection import collect_rows
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {"ID": "id", "ROLE": "role", "GROUPS": "groups", "TOTP": "totp", "CREATED": "created_at"}
 
@@ -36,7 +45,41 @@ def create(session: Session, username: str, role: str, password: str | None, pas
     show(session.output, session.ask(lambda client: client.post("/users", body)))
 
 
-add_request(user, "delete", "DELETE", "/users/{user_id}", "Delete a user, and revoke the user's tokens and API keys.")
+@user.command()
+@click.argument("user_id", **SEVERAL)
+@click.option("--hand-to", metavar="USER", help="Who gets all that acts for the user.")
+@add_yes_option
+@pass_session
+def delete(session: Session, user_id: Sequence[str], hand_to: str | None, yes: bool) -> None:
+    """Delete a user, and revoke the user's tokens and API keys.
+
+    Without --hand-to, what acts for the user stops if it takes code from outside, sends data out or has power over
+    nodes. The rest becomes yours.
+    """
+
+    async def delete_one(client: AsyncRequests, name: str) -> Any:
+        if may_ask(yes=yes) and (owned := await _list_owned(client, name)):
+            for each in owned:
+                fate = f"passes to {hand_to}" if hand_to else "stops" if each["stops_with_owner"] else "passes to you"
+                title = "/".join(filter(None, (each["namespace"], each["name"])))
+                print_remark(f"{each['kind']} {title} {fate}")
+            confirm(f"Delete {name}?" if hand_to else f"Delete {name} without --hand-to?", yes=yes)
+        return await client.delete(f"/users/{path_part(name)}", hand_to=hand_to)
+
+    run_for_each(session, user_id, delete_one)
+
+
+async def _list_owned(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
+    """Return what acts for a user, or with that user's power. A cluster of an earlier version has no such list."""
+    from hivemind.client import ApiError
+
+    try:
+        rows = await collect_rows(client, "/owners", "objects")
+    except ApiError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return []
+    return [row for row in rows if row["owner"] == name or (row["granted_by"] == name and row["stops_with_owner"])]
 
 
 @user.command()

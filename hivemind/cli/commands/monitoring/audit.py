@@ -15,6 +15,7 @@ _COLUMNS = {
     "FROM": "address",
     "ACTION": "action",
     "TARGET": "target",
+    "OBJECTS": "objects",
     "OUTCOME": "outcome",
     "MESSAGE": "message",
 }

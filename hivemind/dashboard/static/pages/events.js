@@ -89,6 +89,7 @@ function describeRequest({ action, target }) {
 /** @type {import("../parts/table.js").Column[]} */
 const RECORDS = [
   { title: "Action", value: describeRequest, show: (record) => html`<span title=${describeRequest(record)}>${describeRequest(record)}</span>` },
+  { title: "Objects", value: (record) => record.objects?.join(", ") },
   { title: "Outcome", value: (record) => record.outcome, show: (record) => html`<${Status} of=${record.outcome} why=${record.message} tone=${record.outcome === "done" ? "good" : "bad"} />` },
   { title: "User", value: (record) => record.user_id },
   { title: "Login", value: (record) => (record.key_name ? `key ${record.key_name}` : record.login) },

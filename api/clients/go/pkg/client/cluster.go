@@ -64,6 +64,11 @@ func (c *Client) RotateGossipKeys(ctx context.Context) (*types.GossipKeyChanged,
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-keys", nil)
 }
 
+// RotateCa replaces the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work.
+func (c *Client) RotateCa(ctx context.Context) (*types.GossipKeyChanged, error) {
+	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-ca", nil)
+}
+
 // RotateSecretsKey replaces the key that encrypts secrets in the cluster's state and in its backups.
 func (c *Client) RotateSecretsKey(ctx context.Context) (*types.GossipKeyChanged, error) {
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-secrets-key", nil)

@@ -15,7 +15,7 @@ func (c *Client) Pipelines(ctx context.Context, query Query) (*Page[types.Pipeli
 
 // CreatePipeline creates a pipeline, which builds, tests and deploys an app from a git repository.
 func (c *Client) CreatePipeline(ctx context.Context, pipeline *types.Pipeline) (*types.Pipeline, error) {
-	body := without(pipeline, "created_at", "id", "last_run_at", "last_run_message", "last_run_status", "message", "updated_at", "warnings")
+	body := without(pipeline, "created_at", "id", "last_run_at", "last_run_message", "last_run_status", "message", "owner", "updated_at", "warnings")
 	return one[types.Pipeline](ctx, c, post, "/cicd/pipelines", body)
 }
 
@@ -26,7 +26,7 @@ func (c *Client) Pipeline(ctx context.Context, pipelineID string) (*types.Pipeli
 
 // UpdatePipeline replaces the settings of a pipeline. Its webhook stays.
 func (c *Client) UpdatePipeline(ctx context.Context, pipeline *types.Pipeline) (*types.Done, error) {
-	body := without(pipeline, "created_at", "id", "last_run_at", "last_run_message", "last_run_status", "message", "updated_at", "warnings")
+	body := without(pipeline, "created_at", "id", "last_run_at", "last_run_message", "last_run_status", "message", "owner", "updated_at", "warnings")
 	return one[types.Done](ctx, c, put, "/cicd/pipelines/"+part(qualified(pipeline.Namespace, pipeline.Name)), body)
 }
 

@@ -8,6 +8,7 @@ import { actions, since } from "../../parts/columns.js";
 import { Action, Delete } from "../../parts/dialog.js";
 import { Check, Field, useFields } from "../../parts/form.js";
 import { Table } from "../../parts/table.js";
+import { describeOwned } from "../owners.js";
 
 /** The names of all roles, for choices. */
 export const useRoles = () => useRows(may("GET /roles") ? "/roles" : null, { fields: "name" }).rows?.map((role) => role.name) ?? ["viewer", "operator", "admin"];
@@ -59,8 +60,27 @@ function RowActions({ user }) {
     html`<${Action} needs="DELETE /users/{user_id}/totp" label="Reset second factor" kind="danger" title=${`Remove the second factor of ${user.username}?`}
       about="The user's sessions end, and the password alone is enough for the next login." command=${["totp", "reset", user.id]} run=${() => del(`${path}/totp`)} done=${`${user.username} has no second factor`} />`}
     ${!own &&
-    html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="The user's sessions and API keys are revoked immediately." command=${["user", "delete", user.id]} path=${path} />`}
+    html`<${DeleteUser} user=${user} path=${path} />`}
   `;
+}
+
+/** @param {{user: any, path: string}} props */
+function DeleteUser({ user, path }) {
+  const [heir, setHeir] = useState("");
+  return html`<${Delete} needs="DELETE /users/{user_id}" name=${user.username} about="The user's sessions and API keys are revoked immediately."
+    opened=${() => setHeir("")} command=${["user", "delete", user.id, ...(heir ? ["--hand-to", heir] : [])]} path=${path} parameters=${heir ? { hand_to: heir } : undefined}>
+    <${Legacy} user=${user} heir=${heir} setHeir=${setHeir} />
+  <//>`;
+}
+
+/** What acts for a user, and what becomes of it. @param {{user: any, heir: string, setHeir: (name: string) => void}} props */
+function Legacy({ user, heir, setHeir }) {
+  const owned = useRows("/owners").rows?.filter((row) => row.owner === user.id || (row.granted_by === user.id && row.stops_with_owner));
+  const others = useRows("/users").rows?.map((other) => other.id).filter((id) => id !== user.id) ?? [];
+  if (!owned?.length) return null;
+  const fate = (/** @type {any} */ row) => (heir ? `passes to ${heir}` : row.stops_with_owner ? "stops" : "passes to you");
+  return html`<ul>${owned.map((row) => html`<li key=${describeOwned(row)}>${describeOwned(row)} ${fate(row)}</li>`)}</ul>
+    <${Field} label="Hand all of it to" type="choice" options=${[["", "nobody"], ...others]} value=${heir} set=${setHeir} />`;
 }
 
 export function NewUser() {

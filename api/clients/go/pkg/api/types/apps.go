@@ -963,6 +963,8 @@ type ImageCheck struct {
 	NewImages []NewImage `json:"new_images"`
 	// Problem: why a tag was not looked up, or why its image was not rolled out.
 	Problem string `json:"problem"`
+	// Owner: the user for whom the updates act; null if there is none.
+	Owner string `json:"owner"`
 }
 
 // NewImage is a tag that has another digest than the app.

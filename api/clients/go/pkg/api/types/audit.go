@@ -25,4 +25,6 @@ type AuditRecord struct {
 	Login string `json:"login"`
 	// SessionID: the same for a login and all requests with its token; for a pipeline's run, its id.
 	SessionID string `json:"session_id"`
+	// Objects: what the request has written, or has tried to, such as create job shop/report.
+	Objects *[]string `json:"objects"`
 }

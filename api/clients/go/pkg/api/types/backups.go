@@ -33,7 +33,9 @@ type BackupSchedule struct {
 	// Verification: the status of the last one, as Status; null before the first.
 	Verification string `json:"verification"`
 	// VerifiedAt: when the last verification has ended.
-	VerifiedAt       *time.Time    `json:"verified_at"`
+	VerifiedAt *time.Time `json:"verified_at"`
+	// Owner: the user for whom it acts; null if there is none.
+	Owner            string        `json:"owner"`
 	Last             *BackupResult `json:"last"`
 	Spec             *BackupSpec   `json:"spec"`
 	LastVerification *BackupResult `json:"last_verification"`

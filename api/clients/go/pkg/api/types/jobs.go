@@ -24,6 +24,8 @@ type Job struct {
 	Skipped   string    `json:"skipped"`
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`
+	// Owner: the user for whom its schedule acts; null if there is none.
+	Owner string `json:"owner"`
 	// Spec: a body of PUT /jobs/{name}.
 	Spec *JobSpec `json:"spec"`
 }

@@ -19,6 +19,8 @@ type Pipeline struct {
 	// LastRunMessage: why it failed.
 	LastRunMessage string     `json:"last_run_message,omitempty"`
 	LastRunAt      *time.Time `json:"last_run_at,omitempty"`
+	// Owner: the user for whom it acts; null if there is none.
+	Owner string `json:"owner,omitempty"`
 	// RepositorySecret: the name of a secret with an access token, user:password, or a private SSH key.
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	// PollInterval: how often to look for a new commit or tag, such as 5m; by default never.
@@ -253,6 +255,7 @@ type PipelineDetail struct {
 	LastRunStatus  string        `json:"last_run_status"`
 	LastRunMessage string        `json:"last_run_message"`
 	LastRunAt      *time.Time    `json:"last_run_at"`
+	Owner          string        `json:"owner"`
 	BuildConfig    PipelineBuild `json:"build_config"`
 	// DeploymentConfig: null if nothing is deployed.
 	DeploymentConfig *PipelineDeployment `json:"deployment_config"`

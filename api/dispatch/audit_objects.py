@@ -1,0 +1,42 @@
+"""Names the objects of a command for the audit log, because the path of a request often has none."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+
+from msgspec import Struct
+
+from consensus.commands import AnyCommand, Batch, ChangeSettings, ForgetRuns
+from consensus.model.namespace import DEFAULT, qualified, split
+
+_MOST = 20
+_LONGEST = 200
+_NAMING_FIELDS = ("name", "username", "id", "key", "app", "job", "volume", "stack", "image", "address")
+
+
+def name_objects(command: AnyCommand) -> tuple[str, ...]:
+    """Return what each part of `command` does to which object, such as ``create job shop/report``."""
+    parts = command.commands if isinstance(command, Batch) else [command]
+    names = [f"{_describe_type(type(part))} {_find_name(part)}".strip()[:_LONGEST] for part in parts[:_MOST]]
+    return (*names, f"and {len(parts) - _MOST} more") if len(parts) > _MOST else tuple(names)
+
+
+@cache
+def _describe_type(kind: type) -> str:
+    return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", kind.__name__).lower()
+
+
+def _find_name(value: Struct) -> str:
+    """Return the name in `value` or in a struct inside it; "" if the command is about the whole cluster."""
+    if isinstance(value, ChangeSettings):
+        return ", ".join(sorted(value.values))
+    if isinstance(value, ForgetRuns):
+        return ", ".join(value.run_ids)
+    fields = value.__struct_fields__
+    for field in (*_NAMING_FIELDS, *(each for each in fields if each.endswith("_id"))):
+        if field in fields and (name := getattr(value, field)) and isinstance(name, str):
+            namespace = getattr(value, "namespace", None) or DEFAULT
+            return name if namespace == DEFAULT or split(name)[0] else qualified(namespace, name)
+    inner = (getattr(value, field) for field in fields)
+    return next(filter(None, (_find_name(each) for each in inner if isinstance(each, Struct))), "")

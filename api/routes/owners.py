@@ -1,0 +1,262 @@
+"""The owners of objects that act without a request: list them, adopt an object, and grant it power over nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.admission.host_access.programs import PERMISSION, listed
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate_refusal
+from api.http.responses import Response
+from api.resources.listing import Listing
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes import delegation
+from api.views.fields import same_fields
+from api.views.owner import OwnedItem, describe_owned
+from consensus.apply.ownership import plan_leaving
+from consensus.commands import SetOwnership
+from consensus.log.features import OWNERS
+from consensus.model.namespace import short
+from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person
+from consensus.model.pipeline import AuthorRights
+from consensus.outcomes import refuse_level
+from consensus.queries import owners
+from consensus.queries.delegates import Delegate, find_delegate, list_delegates
+from consensus.rights import grants
+from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_READ_NEEDS: dict[DelegateKind, Need] = {
+    "pipeline": Need(Access.VIEW, "apps:read"),
+    "job": Need(Access.VIEW, "jobs:read"),
+    "backup-schedule": Need(Access.VIEW, "volumes:read"),
+    "image-updates": Need(Access.VIEW, "apps:read"),
+    "alert-receiver": Need(Access.VIEW, "alert-receivers:read"),
+    "export": Need(Access.VIEW, "cluster:read"),
+}
+_WHAT_ACTS = {"job": "schedule", "image-updates": "image_updates", "export": "endpoint"}
+
+
+class OwnerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A new owner, or a change of the power over nodes. Without either, you become the owner.
+
+    Attributes:
+        owner: the user for whom the object acts from now on. Naming another user needs permission ``users:update``.
+        node_power: true grants the object your power over nodes, and false takes that power from a pipeline. An
+            object without a working owner also becomes yours.
+    """
+
+    owner: Annotated[str, Meta(min_length=1, max_length=255)] | None = None
+    node_power: bool | None = None
+
+
+class OwnerAnswer(OwnedItem, frozen=True, kw_only=True):
+    """The object with its new owner. `warnings`: if it has power over nodes, who else can change what it runs."""
+
+    message: str
+    warnings: list[str]
+
+
+async def list_owned(call: Call) -> Response:
+    """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and exports."""
+    state, now_s = call.state, call.now_s
+    reaches = {kind: call.identity.reach(need) for kind, need in _READ_NEEDS.items()}
+    visible = [each for each in list_delegates(state) if reaches[each.kind].holds(each.namespace)]
+    return await call.paginate(visible, lambda each: describe_owned(state, each, now_s))
+
+
+async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
+    body = await call.decode_body(OwnerBody) if await call.has_body() else OwnerBody()
+    state = call.state
+    if kind != "export" and key not in getattr(state, OWNED_TABLES[kind]):
+        raise NotFound(f"there is no {OWNED_TABLES[kind].removesuffix('s').replace('_', ' ')} {key!r}")
+    if state.feature_level < OWNERS:
+        raise translate_refusal(refuse_level(state.feature_level, OWNERS))
+    if (delegate := find_delegate(state, kind, key)) is None:
+        raise Conflict(f"{short(key)!r} has no owner, because it has no {_WHAT_ACTS.get(kind, 'stack')}")
+    known = owners.find_ownership(state, delegate)
+    is_stack = kind == "pipeline" and state.pipelines[key].spec.stack_config is not None
+    client = Person(user_id=call.identity.user_id, key_id=(call.identity.key_id or "") if is_stack else "")
+    kept = _find_kept_owner(call, delegate, known, body)
+    row = Ownership(
+        kind=kind,
+        key=key,
+        owner=kept or _choose_owner(call, body.owner, client),
+        node_power=_choose_power(call, delegate, known, body.node_power, client),
+    )
+    if fault := owners.find_fault(state, delegate, row, call.now_s):
+        advice = "; node_power grants it yours" if owners.is_powerful(delegate, row) and not body.node_power else ""
+        raise Conflict(f"{delegate.title} could not act, because {fault}{advice}")
+    rights = None if kept or row.owner is None or kind != "pipeline" else _find_author_rights(state, row.owner)
+    await call.propose(SetOwnership(row, rights))
+    item = describe_owned(call.state, delegate, call.now_s)
+    warnings = list(_list_influences(state, delegate)) if item.node_power else []
+    power = "with" if item.node_power else "without"
+    message = f"{kind} {item.name} acts for {item.owner}, {power} power over nodes"
+    return Response(OwnerAnswer(**same_fields(OwnedItem, item), message=message, warnings=warnings))
+
+
+def _find_kept_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
+    """Return the present owner if the request is only about power over nodes, and if that owner can go on."""
+    if known is None or body.owner is not None or body.node_power is None:
+        return None
+    return None if owners.find_owner_fault(call.state, delegate, known, call.now_s) else known.owner
+
+
+def _choose_owner(call: Call, name: str | None, client: Person) -> Person:
+    """Raises PermissionDenied, InvalidRequest."""
+    if name in (None, client.user_id):
+        return client
+    call.identity.authorise(Need(Access.ADMIN, "users:update"))
+    return Person(user_id=authorise_heir(call, name or "", field="owner"))
+
+
+def authorise_heir(call: Call, name: str, *, field: str) -> str:
+    """Return the id of a user in whose name the client may let things act. Raises InvalidRequest, PermissionDenied."""
+    user = call.state.users.get(name)
+    if user is None:
+        raise InvalidRequest(f"{field}: expected the name of a user, got {name[:80]!r}")
+    delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    return user.id
+
+
+def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
+    """Return what the deletion of a user does to each object that acts for them.
+
+    Raises Conflict if `heir` lacks the rights for one of them.
+    """
+    if call.state.feature_level < OWNERS:
+        return []
+    lines = []
+    for delegate, row in plan_leaving(call.state, user_id, heir=heir, deleter=call.identity.user_id):
+        fault = owners.find_fault(call.state, delegate, row, call.now_s)
+        if fault and heir and row.owner == Person(user_id=heir):
+            raise Conflict(f"parameter 'hand_to': {delegate.title} could not act for {heir}, because {fault}")
+        if fault:
+            lines.append(f"{delegate.title} has stopped; `{owners.make_adoption_command(delegate, row)}` adopts it")
+        elif row.owner is not None:
+            lines.append(f"{delegate.title} goes on for {row.owner.user_id}")
+    return lines
+
+
+def _choose_power(
+    call: Call, delegate: Delegate, known: Ownership | None, wanted: bool | None, client: Person
+) -> NodePower | None:
+    """Return the object's power over nodes after the request. Raises PermissionDenied, InvalidRequest."""
+    is_powerful = owners.is_powerful(delegate, known)
+    if (wanted or is_powerful) and not call.author.may_change_nodes:
+        raise PermissionDenied(f"node_power: power over nodes needs permission {PERMISSION}")
+    if delegate.kind != "pipeline" and wanted not in (None, is_powerful):
+        has = "has" if is_powerful else "has no"
+        raise InvalidRequest(f"node_power: {delegate.title} {has} power over nodes by its settings; change those")
+    if wanted is not None:
+        return NodePower(by=client) if wanted else None
+    if is_powerful:
+        return NodePower(by=client) if known is None else known.node_power
+    return None
+
+
+def _find_author_rights(state: State, owner: Person) -> AuthorRights:
+    is_everywhere = all(grant.reach(SEE_ENV).everywhere for grant in owners.list_grants(state, owner))
+    return "cluster" if is_everywhere else "namespaces"
+
+
+def _list_influences(state: State, delegate: Delegate) -> Iterator[str]:
+    """Yield who can change what an object with power over nodes runs, besides the users who have that power."""
+    if delegate.kind == "backup-schedule":
+        return
+    if delegate.kind == "pipeline":
+        spec = state.pipelines[delegate.key].spec
+        place = "a matching tag" if spec.triggers.tags else f"branch {spec.branch}"
+        yield f"whoever can push to {place} of {spec.repository_url} now has power over the nodes"
+        if secrets := sorted(set(spec.secrets.values())):
+            yield f"it reads the secrets {', '.join(secrets)}, which only admins can change from now on"
+    held = [key.partition("/")[2] for key in list_keys(state, "cluster_images", delegate.namespace or "")]
+    if held:
+        yield f"others may have stored the images that it can take from the cluster: {listed(held)}"
+    yield (
+        f"whoever can push to the registries of its images, or write to the volumes of namespace {delegate.namespace},"
+        f" can influence {short(delegate.key)}; its variables and the secrets and config files that it mounts need an"
+        " admin"
+    )
+
+
+async def set_pipeline_owner(call: Call) -> Response:
+    """Give a pipeline or a stack from git an owner, or power over nodes."""
+    return await _set_owner(call, "pipeline", call.path["id"])
+
+
+async def set_job_owner(call: Call) -> Response:
+    """Give a job with a schedule an owner."""
+    return await _set_owner(call, "job", call.path["name"])
+
+
+async def set_backup_schedule_owner(call: Call) -> Response:
+    """Give a backup schedule an owner."""
+    return await _set_owner(call, "backup-schedule", call.path["name"])
+
+
+async def set_image_updates_owner(call: Call) -> Response:
+    """Give the image updates of an app an owner."""
+    return await _set_owner(call, "image-updates", call.path["app_name"])
+
+
+async def set_alert_receiver_owner(call: Call) -> Response:
+    """Give a receiver of alerts an owner."""
+    return await _set_owner(call, "alert-receiver", call.path["receiver_name"])
+
+
+async def set_logging_owner(call: Call) -> Response:
+    """Give the export of logs an owner."""
+    return await _set_owner(call, "export", "logging")
+
+
+async def set_tracing_owner(call: Call) -> Response:
+    """Give the export of traces an owner."""
+    return await _set_owner(call, "export", "tracing")
+
+
+def _make_route(
+    path: str, handler: Callable[[Call], Awaitable[Response]], need: Need, kind: DelegateKind, variable: str = ""
+) -> Route[Call]:
+    return Route(
+        method="PUT",
+        path=f"{path}/owner",
+        access=need.access,
+        permission=need.permission,
+        handler=handler,
+        body=OwnerBody,
+        answer=OwnerAnswer,
+        owner=Subject(OWNED_TABLES[kind], variable) if variable else None,
+        batchable=False,
+    )
+
+
+_CHANGE_CLUSTER = Need(Access.ADMIN, "cluster:update")
+ROUTES = (
+    Route(method="GET", path="/owners", access=Access.SELF, handler=list_owned, listing=Listing("objects", OwnedItem)),
+    _make_route("/cicd/pipelines/{id}", set_pipeline_owner, SEE_ENV, "pipeline", "id"),
+    _make_route("/jobs/{name}", set_job_owner, Need(Access.OPERATE, "jobs:update"), "job", "name"),
+    _make_route(
+        "/backup-schedules/{name}",
+        set_backup_schedule_owner,
+        Need(Access.OPERATE, "volumes:update"),
+        "backup-schedule",
+        "name",
+    ),
+    _make_route("/apps/{app_name}/image-updates", set_image_updates_owner, SEE_ENV, "image-updates", "app_name"),
+    _make_route(
+        "/alert-receivers/{receiver_name}",
+        set_alert_receiver_owner,
+        Need(Access.ADMIN, "alert-receivers:update"),
+        "alert-receiver",
+        "receiver_name",
+    ),
+    _make_route("/observability/logging", set_logging_owner, _CHANGE_CLUSTER, "export"),
+    _make_route("/observability/tracing", set_tracing_owner, _CHANGE_CLUSTER, "export"),
+)

@@ -1,0 +1,58 @@
+"""Objects that act without a request, with their owners."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.namespace import short
+from consensus.model.ownership import DelegateKind
+from consensus.queries import owners
+from consensus.queries.delegates import Delegate
+from consensus.store.state import State
+
+
+class OwnedItem(Struct, frozen=True, kw_only=True):
+    """An object that acts without a request.
+
+    Attributes:
+        name: of the object; for image updates the app's, and for an export ``logging`` or ``tracing``.
+        namespace: null if it belongs to the whole cluster.
+        owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
+        node_power: whether it may use power over nodes.
+        granted_by: the user who has given it that power; null if there is none.
+        stopped: why it does not act, and the way out; null if it acts.
+        stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
+    """
+
+    kind: DelegateKind
+    name: str
+    namespace: str | None
+    owner: str | None
+    node_power: bool
+    granted_by: str | None
+    stopped: str | None
+    stops_with_owner: bool
+
+
+def name_owner(state: State, kind: DelegateKind, key: str) -> str | None:
+    """Return the name of the user for whom an object acts; None if there is none."""
+    owner = owners.find_owner(state, kind, key)
+    return None if owner is None else owner.user_id
+
+
+def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
+    ownership = owners.find_ownership(state, delegate)
+    has_power = is_powerful = owners.is_powerful(delegate, ownership)
+    if delegate.kind == "pipeline":
+        has_power = is_powerful or owners.may_use_power(state, state.pipelines[delegate.key], now_s)
+    grantor = ownership.node_power.by if has_power and ownership and ownership.node_power else None
+    return OwnedItem(
+        kind=delegate.kind,
+        name=short(delegate.key),
+        namespace=delegate.namespace,
+        owner=name_owner(state, delegate.kind, delegate.key),
+        node_power=has_power,
+        granted_by=None if grantor is None else grantor.user_id,
+        stopped=owners.explain_stop(state, delegate.kind, delegate.key, now_s) or None,
+        stops_with_owner=delegate.is_exposed or is_powerful,
+    )

@@ -1,0 +1,128 @@
+"""Keeps the owners of objects: from the creation of an object, and when a user leaves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.log.features import OWNERS
+from consensus.model.origin import Origin
+from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person, make_ownership_id
+from consensus.model.pipeline import Pipeline
+from consensus.queries import owners
+from consensus.queries.delegates import Delegate, describe_image_updates, find_delegate, list_delegates, list_deployed
+from consensus.queries.dumps import list_powers
+from consensus.store.state import State
+
+_KIND_OF_TABLE = {table: kind for kind, table in OWNED_TABLES.items()}
+
+
+def track(draft: Draft) -> None:
+    """Give the objects that the entry has created to its user, and forget the owners of deleted ones."""
+    if draft.state.feature_level < OWNERS:
+        return
+    for table, written in list(draft.written):
+        if (kind := _KIND_OF_TABLE.get(table)) is None:
+            continue
+        key = written.partition(".")[0] if kind == "export" else written
+        if make_ownership_id(kind, key) in draft.state.ownerships and _is_gone(draft.state, kind, key):
+            draft.delete(Ownership, make_ownership_id(kind, key))
+    if draft.origin is not None:
+        for delegate in list(_list_written(draft)):
+            _note_write(draft, draft.origin, delegate)
+
+
+def _is_gone(state: State, kind: DelegateKind, key: str) -> bool:
+    # The rollback of a deployment may turn an app's image updates on again, without a user.
+    return key not in getattr(state, OWNED_TABLES[kind]) if kind != "export" else not find_delegate(state, kind, key)
+
+
+def _list_written(draft: Draft) -> Iterator[Delegate]:
+    state = draft.state
+    for table, key in draft.written:
+        found = None
+        if table == "deployments":
+            # The app gets its new spec later, when no user is at hand.
+            deployment = state.deployments.get(key)
+            if deployment is not None and deployment.change.spec is not None and key not in draft.before.deployments:
+                found = describe_image_updates(state, replace(deployment.change.spec, name=deployment.app))
+        elif table == "settings":
+            found = find_delegate(state, "export", key.partition(".")[0])
+        elif table == "pipelines" and key in draft.before.pipelines:
+            continue  # An edit gives a pipeline neither an owner nor power.
+        elif table in _KIND_OF_TABLE:
+            found = find_delegate(state, _KIND_OF_TABLE[table], key)
+        if found is not None:
+            yield found
+
+
+def _note_write(draft: Draft, origin: Origin, delegate: Delegate) -> None:
+    state, before = draft.state, find_delegate(draft.before, delegate.kind, delegate.key)
+    known, writer = state.ownerships.get(delegate.id), Person(user_id=origin.user_id)
+    if delegate.kind == "pipeline":
+        if before is None:
+            pipeline = state.pipelines[delegate.key]
+            writer = pipeline.owner or writer
+            power = NodePower(by=writer, provisional=not delegate.uses_power)
+            granted = power if pipeline.author_rights == "nodes" else None
+            draft.put(Ownership(kind="pipeline", key=delegate.key, owner=writer, node_power=granted))
+        return
+    row = Ownership(kind=delegate.kind, key=delegate.key, owner=writer) if before is None else known
+    if row is None:
+        return
+    if delegate.uses_power and (before is None or not before.uses_power):
+        row = replace(row, node_power=NodePower(by=_find_grantor(state, origin)))
+    if row != known:
+        draft.put(row)
+
+
+def _find_grantor(state: State, origin: Origin) -> Person:
+    """Return whose power over nodes a request has used. A run has that of whoever has granted it to the stack."""
+    run = state.pipeline_runs.get(origin.run_id)
+    stack = None if run is None else find_delegate(state, "pipeline", run.pipeline)
+    ownership = None if stack is None else owners.find_ownership(state, stack)
+    grantor = None if ownership is None or ownership.node_power is None else ownership.node_power.by
+    return Person(user_id=origin.user_id if grantor is None else grantor.user_id)
+
+
+def settle_power(draft: Draft, pipeline: Pipeline) -> None:
+    """After a successful run, keep a provisional grant only if what was deployed has power over nodes."""
+    row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
+    if row is not None and row.node_power is not None and row.node_power.provisional:
+        is_used = any(list_powers(draft.state, spec) for spec in list_deployed(draft.state, pipeline))
+        draft.put(replace(row, node_power=NodePower(by=row.node_power.by) if is_used else None))
+
+
+def plan_leaving(state: State, user_id: str, *, heir: str, deleter: str) -> Iterator[tuple[Delegate, Ownership]]:
+    """Yield what acts for a user, each with its ownership after the user's deletion.
+
+    `heir` gets all of it. Without an heir, `deleter` gets what stays within the cluster and has no power over nodes.
+    Both are ids of users, or "".
+    """
+    for delegate in list_delegates(state):
+        row = owners.find_ownership(state, delegate)
+        if row is None:
+            continue
+        owner, power, needs_power = row.owner, row.node_power, owners.is_powerful(delegate, row)
+        if owner is not None and owner.user_id == user_id:
+            successor = heir or ("" if delegate.is_exposed or needs_power or deleter == user_id else deleter)
+            owner = Person(user_id=successor) if successor else None
+        if power is not None and power.by is not None and power.by.user_id == user_id:
+            power = NodePower(by=Person(user_id=heir) if heir else None) if needs_power else None
+        if (owner, power) != (row.owner, row.node_power):
+            yield delegate, replace(row, owner=owner, node_power=power)
+
+
+def release(draft: Draft, user_id: str, heir: str) -> None:
+    """Pass on or stop what acts for a user who is being deleted. A later user of the same name inherits nothing."""
+    if draft.state.feature_level < OWNERS:
+        return
+    deleter = "" if draft.origin is None else draft.origin.user_id
+    for _, row in list(plan_leaving(draft.state, user_id, heir=heir, deleter=deleter)):
+        draft.put(row)
+    # What remains are rows of apps and jobs that act by themselves no longer.
+    for _, row in sorted(draft.state.ownerships.items()):
+        if user_id in row.user_ids:
+            draft.put(replace(row, owner=None, node_power=None))

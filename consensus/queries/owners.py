@@ -1,0 +1,170 @@
+"""Whether an object may act: the one place that compares it with the present rights of its owner. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consensus.log.features import OWNERS
+from consensus.model.cluster_image import tagged
+from consensus.model.image_pin import images_of
+from consensus.model.namespace import in_command, short, word
+from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person
+from consensus.model.pipeline import Pipeline
+from consensus.model.user import ApiKey, trace_lineage
+from consensus.queries.delegates import Delegate, find_delegate, has_power, list_workloads
+from consensus.queries.provider_users import explain_lapse
+from consensus.rights import grants
+from consensus.rights.access import CHANGE_NODES, Need
+from consensus.rights.grants import Grant
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+def find_ownership(state: State, delegate: Delegate) -> Ownership | None:
+    """Return None if the object is from an earlier version, and nobody has adopted it."""
+    row = state.ownerships.get(delegate.id)
+    if row is not None or delegate.kind != "pipeline":
+        return row
+    pipeline = state.pipelines[delegate.key]
+    if pipeline.spec.stack_config is None:
+        return None
+    # Stacks have had owners before other objects, with all of their power.
+    has_all = pipeline.author_rights == "nodes" or state.feature_level < OWNERS
+    power = NodePower(by=pipeline.owner, provisional=True) if has_all else None
+    return Ownership(kind="pipeline", key=delegate.key, owner=pipeline.owner, node_power=power)
+
+
+def trace_keys(state: State, person: Person) -> tuple[ApiKey, ...]:
+    """Return the person's API key, its parent and so on; nothing if there is none, or if it was revoked."""
+    key = state.api_keys.get(person.key_id)
+    return () if key is None else tuple(trace_lineage(state.api_keys, key))
+
+
+def list_grants(state: State, person: Person) -> tuple[Grant, ...]:
+    """Return the grants that must all allow what is done for `person`, who must exist."""
+    of_keys = (grants.of_key(state, key) for key in trace_keys(state, person))
+    return (grants.of_user(state, state.users[person.user_id]), *of_keys)
+
+
+def explain_dead_key(state: State, person: Person, now_s: float) -> str:
+    """Return why the person's API key no longer works; "" if it does, or if there is none."""
+    keys = trace_keys(state, person)
+    if person.key_id and (not keys or keys[-1].parent_id):
+        return f"the API key with which {person.user_id} saved the stack was revoked"
+    if keys and keys[0].expires_at_s is not None and keys[0].expires_at_s <= now_s:
+        return f"the API key with which {person.user_id} saved the stack has expired"
+    return ""
+
+
+def explain_absence(state: State, person: Person, now_s: float) -> str:
+    """Return why nothing may act for `person`; "" if something may."""
+    if person.user_id not in state.users:
+        return f"user {person.user_id} was deleted"
+    return explain_lapse(state, person.user_id, now_s) or explain_dead_key(state, person, now_s)
+
+
+def _allows(given: Sequence[Grant], need: Need, namespace: str | None) -> bool:
+    return all(grant.reach(need).holds(namespace) for grant in given)
+
+
+def may_change_nodes(state: State, person: Person | None, now_s: float) -> bool:
+    if person is None or explain_absence(state, person, now_s):
+        return False
+    return _allows(list_grants(state, person), CHANGE_NODES, None)
+
+
+def is_powerful(delegate: Delegate, ownership: Ownership | None) -> bool:
+    """Return whether the object counts on power over nodes. Only people with that power may then change what it runs.
+
+    A pipeline gets it by a grant. The spec of any other object shows its power, so whoever writes that grants it.
+    """
+    if ownership is None or delegate.kind != "pipeline":
+        return delegate.uses_power
+    power = ownership.node_power
+    return power is not None and (delegate.uses_power or not power.provisional)
+
+
+def is_guarded(state: State, pipeline: Pipeline) -> bool:
+    """Return whether only people with power over nodes may change what `pipeline` runs."""
+    delegate = find_delegate(state, "pipeline", pipeline.name) if pipeline.preview_of is None else None
+    return delegate is not None and is_powerful(delegate, find_ownership(state, delegate))
+
+
+def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
+    """Return None if the object has no owner, or does not act by itself."""
+    delegate = find_delegate(state, kind, key)
+    ownership = None if delegate is None else find_ownership(state, delegate)
+    return None if ownership is None else ownership.owner
+
+
+def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
+    """Return whether the runs of `pipeline` have power over nodes now."""
+    delegate = find_delegate(state, "pipeline", pipeline.name)
+    # Nobody has reviewed the files of a pull request, so they get no power even from an admin.
+    if delegate is None or pipeline.preview_of is not None:
+        return False
+    if (ownership := find_ownership(state, delegate)) is None:
+        return pipeline.author_rights == "nodes"
+    return ownership.node_power is not None and may_change_nodes(state, ownership.node_power.by, now_s)
+
+
+def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
+    """Return why the object may not act for the owner in `ownership`; "" if it may."""
+    owner, needs_power = ownership.owner, is_powerful(delegate, ownership)
+    if owner is None:
+        return "its owner was deleted"
+    # A person whose login has lapsed may have left, so the same objects stop as at a deletion.
+    if (absence := explain_absence(state, owner, now_s)) and (
+        delegate.is_exposed or needs_power or owner.user_id not in state.users
+    ):
+        return absence
+    given = list_grants(state, owner)
+    for choices in delegate.needs:
+        if not any(_allows(given, need, delegate.namespace) for need in choices):
+            where = "" if delegate.namespace is None else f" in namespace {delegate.namespace}"
+            return f"its owner {owner.user_id} lacks permission {choices[0].permission}{where}"
+    return ""
+
+
+def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
+    """Return why the object may not act with the owner and the power in `ownership`; "" if it may."""
+    if fault := find_owner_fault(state, delegate, ownership, now_s):
+        return fault
+    grantor = ownership.owner if ownership.node_power is None else ownership.node_power.by
+    if is_powerful(delegate, ownership) and not may_change_nodes(state, grantor, now_s):
+        why = "was deleted" if grantor is None else "no longer has it"
+        return f"it has power over nodes from {'a user' if grantor is None else grantor.user_id}, who {why}"
+    return ""
+
+
+def explain_stop(state: State, kind: DelegateKind, key: str, now_s: float) -> str:
+    """Return why the object does not act at the Unix time `now_s`, with the way out; "" if it acts."""
+    delegate = find_delegate(state, kind, key) if state.feature_level >= OWNERS else None
+    ownership = None if delegate is None else find_ownership(state, delegate)
+    if delegate is None or ownership is None or not (fault := find_fault(state, delegate, ownership, now_s)):
+        return ""
+    command = make_adoption_command(delegate, ownership)
+    return f"{delegate.title} has stopped: {fault}; check its settings, then adopt it with `{command}`"
+
+
+def make_adoption_command(delegate: Delegate, ownership: Ownership) -> str:
+    name = delegate.key if delegate.namespace is None else in_command(delegate.key, delegate.namespace)
+    return f"hivemind owner set {delegate.kind} {name}{' --node-power' if is_powerful(delegate, ownership) else ''}"
+
+
+def name_subject(kind: DelegateKind, key: str) -> str:
+    """Return the subject of the alert about a stopped object."""
+    return f"{kind}.{word(key)}"
+
+
+def explain_guarded_image(state: State, namespace: str, image: str) -> str:
+    """Return why only people with power over nodes may store an image under this name; "" if others may, too."""
+    for pipeline in map(state.pipelines.__getitem__, list_keys(state, "pipelines", namespace)):
+        # The next commit of a stack may name any image.
+        is_taken = pipeline.spec.stack_config is not None or tagged(image) in map(tagged, pipeline.spec.images)
+        if is_taken and is_guarded(state, pipeline):
+            return f"pipeline {short(pipeline.name)!r} has power over nodes, and may run the image {tagged(image)}"
+    for spec in list_workloads(state, namespace):
+        if tagged(image) in map(tagged, images_of(spec)) and has_power(state, spec):
+            return f"{short(spec.name)!r} has power over its node, and runs the image {tagged(image)}"
+    return ""

@@ -1,0 +1,26 @@
+"""The namespaces that the scope of a permission, or a tenant, includes."""
+
+from __future__ import annotations
+
+from consensus.model.access import ANY
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
+    """Return the namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
+    namespace."""
+    kind, _, name = scope.partition("/")
+    if scope == ANY:
+        return None
+    if kind == "tenant" and name in state.tenants:
+        return frozenset(state.tenants[name].namespaces)
+    return frozenset({name}) if kind == "namespace" else frozenset()
+
+
+def add_previews(state: State, namespaces: frozenset[str]) -> frozenset[str]:
+    """Return `namespaces` with those of the previews of their stacks."""
+    if not state.previews:
+        return namespaces
+    rows = (state.previews[key] for key in state.find(lookups.PREVIEWS_BY_STACK, *namespaces))
+    return namespaces.union(row.id for row in rows if row.has_namespace and state.find_preview_tenant(row))

@@ -1,0 +1,53 @@
+"""``hivemind owner …``."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.verbs import add_list
+from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+
+_PATHS = {
+    "pipeline": "/cicd/pipelines/{}",
+    "job": "/jobs/{}",
+    "backup-schedule": "/backup-schedules/{}",
+    "image-updates": "/apps/{}/image-updates",
+    "alert-receiver": "/alert-receivers/{}",
+    "export": "/observability/{}",
+}
+_COLUMNS = {"NAME": "name", "KIND": "kind", "OWNER": "owner", "NODE POWER": "node_power", "STOPPED": "stopped"}
+
+
+@click.group()
+def owner() -> None:
+    """Show and change for whom pipelines, schedules, image updates, receivers and exports act."""
+
+
+add_list(owner, "/owners", "objects", _COLUMNS, "List what acts without a request, with its owners.")
+
+
+@owner.command("set")
+@click.argument("kind", type=click.Choice(list(_PATHS)), metavar="KIND")
+@click.argument("name")
+@click.option("--to", help="The new owner (default: you).")
+@click.option(
+    "--node-power/--no-node-power",
+    default=None,
+    help="Grant your power over nodes, or take it from a pipeline. A working owner stays, unless --to names another.",
+)
+@pass_session
+def set_owner(session: Session, kind: str, name: str, to: str | None, node_power: bool | None) -> None:
+    """Adopt an object, give it to somebody, or grant it power over nodes.
+
+    KIND is pipeline (also for a stack from git), job, backup-schedule, image-updates (NAME is the app), alert-receiver
+    or export (NAME is logging or tracing).
+    """
+    if kind == "export" and name not in ("logging", "tracing"):
+        raise click.BadParameter(f"expected logging or tracing, got {name!r}", param_hint="NAME")
+    body: dict[str, Any] = {"owner": to, "node_power": node_power}
+    answer = session.ask(lambda client: client.put(f"{_PATHS[kind].format(path_part(name))}/owner", body))
+    show(session.output, answer if session.output != "table" else {key: answer[key] for key in ("message", "warnings")})

@@ -1,0 +1,62 @@
+// What acts without a request, and for whom.
+
+import { part, put } from "../core/api.js";
+import { html, useState } from "../core/html.js";
+import { useRows } from "../core/live.js";
+import { greeting } from "../core/session.js";
+import { actions } from "../parts/columns.js";
+import { Action } from "../parts/dialog.js";
+import { Check } from "../parts/form.js";
+import { Page } from "../parts/page.js";
+import { Status } from "../parts/state.js";
+import { Table } from "../parts/table.js";
+
+/** The operation that sets the owner of each kind. @type {Record<string, string>} */
+const OPERATIONS = {
+  pipeline: "PUT /cicd/pipelines/{id}/owner",
+  job: "PUT /jobs/{name}/owner",
+  "backup-schedule": "PUT /backup-schedules/{name}/owner",
+  "image-updates": "PUT /apps/{app_name}/image-updates/owner",
+  "alert-receiver": "PUT /alert-receivers/{receiver_name}/owner",
+  logging: "PUT /observability/logging/owner",
+  tracing: "PUT /observability/tracing/owner",
+};
+
+/** @param {any} row */
+export const describeOwned = (row) => `${row.kind} ${[row.namespace, row.name].filter(Boolean).join("/")}`;
+
+/** @type {import("../parts/table.js").Column[]} */
+const COLUMNS = [
+  { title: "Object", value: describeOwned },
+  { title: "Owner", value: (row) => row.owner ?? "none" },
+  { title: "Power over nodes", value: (row) => (row.node_power ? ["yes", row.granted_by].filter(Boolean).join(", from ") : "") },
+  {
+    title: "Status",
+    value: (row) => (row.stopped ? "stopped" : "active"),
+    show: (row) => html`<${Status} of=${row.stopped ? "stopped" : "active"} why=${row.stopped} tone=${row.stopped ? "bad" : "good"} />`,
+  },
+  actions((row) => html`<${Adopt} row=${row} />`),
+];
+
+/** @param {{row: any}} props */
+function Adopt({ row }) {
+  const needs = OPERATIONS[row.kind === "export" ? row.name : row.kind];
+  const [power, setPower] = useState(false);
+  const path = needs.slice("PUT ".length).replace(/\{\w+\}/, part(row.name));
+  const owner = greeting.value?.user_id;
+  const flag = power ? ["--node-power"] : row.node_power ? ["--no-node-power"] : [];
+  return html`<${Action} needs=${needs} namespace=${row.namespace ?? undefined} label="Adopt" title=${`Adopt ${describeOwned(row)}?`}
+    about="It acts with your rights from now on. Check its settings first, if somebody else has written them."
+    opened=${() => setPower(row.node_power)} command=${["owner", "set", row.kind, row.name, ...(row.namespace ? ["-n", row.namespace] : []), "--to", owner, ...flag]}
+    run=${() => put(path, { owner, node_power: power }, row.namespace ? { namespace: row.namespace } : {})} done=${`${describeOwned(row)} acts for you`}>
+    ${row.kind === "pipeline" && html`<${Check} label="Power over nodes" value=${power} set=${setPower} hint="Whoever can push to its repository has that power, too." />`}
+  <//>`;
+}
+
+export function Owners() {
+  const { rows, error } = useRows("/owners");
+  const filters = { Owner: (/** @type {any} */ row) => row.owner ?? "none", Kind: (/** @type {any} */ row) => row.kind };
+  return html`<${Page} title="Owners" command=${["owner", "ls"]}>
+    <${Table} label="objects" rows=${rows} error=${error} columns=${COLUMNS} id=${describeOwned} filters=${filters} />
+  <//>`;
+}

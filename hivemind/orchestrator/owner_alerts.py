@@ -1,0 +1,89 @@
+"""Raises an alert for each object that has stopped for lack of an owner with its rights, while this node leads."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import trio
+
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.ownership import OWNED_TABLES, DelegateKind
+from consensus.queries.delegates import find_delegate, list_delegates
+from consensus.queries.owners import explain_stop, name_subject
+from consensus.queries.provider_users import find_lapse_s
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.orchestrator.alerts import Problem, match_alerts
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+
+_RIGHTS = ("cluster", "users", "roles", "groups", "tenants", "api_keys", "provider_users", "login_providers")
+"""After a change of these, any object may have stopped."""
+_PAUSE_S = 0.5
+_LONGEST_WAIT_S = 3600.0
+"""The wall clock may be set while the loop's own goes on."""
+Key = tuple[DelegateKind, str]
+
+
+class OwnerWatcher:
+    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+
+    def __init__(self, fsm: StateMachine, proposer: Proposer, raft: RaftView, *, wall_s: Callable[[], float]) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._raft = raft
+        self._wall_s = wall_s
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(self._raft, lambda _term: self._lead())
+
+    async def _lead(self) -> None:
+        inputs: dict[str, Any] = {}
+        lapse_s, stopped = -math.inf, set[Key]()
+        while True:
+            state = self._fsm.state
+            if self._wall_s() >= lapse_s or any(getattr(state, name) is not inputs[name] for name in _RIGHTS):
+                lapse_s = _find_next_lapse_s(state, self._wall_s())
+                keys: Iterable[Key] = ((each.kind, each.key) for each in list_delegates(state))
+            else:
+                rows = map(state.ownerships.get, state.ownerships.diff(inputs["ownerships"]))
+                keys = stopped | {(row.kind, row.key) for row in rows if row is not None}
+            stopped, is_settled = await self._match(state, keys)
+            # Only these tables, because this may sleep for long, and must keep no large one in memory.
+            inputs = {name: getattr(state, name) for name in (*_RIGHTS, "ownerships")}
+            # An edit may let a stopped object go on.
+            inputs |= {table: getattr(state, table) for table in OWNED_TABLES.values() if stopped}
+            del state, keys
+            await trio.sleep(_PAUSE_S)
+            wait_s = math.inf if lapse_s == math.inf else min(max(0.0, lapse_s - self._wall_s()), _LONGEST_WAIT_S)
+            with trio.move_on_after(wait_s if is_settled else 0):
+                await self._fsm.wait_for_change(**inputs)
+
+    async def _match(self, state: State, keys: Iterable[Key]) -> tuple[set[Key], bool]:
+        """Make the alerts say which objects have stopped. Return these, and whether the alerts said so already.
+
+        `keys` has all that may have stopped.
+        """
+        now_s, stopped, problems = self._wall_s(), set[Key](), {}
+        for kind, key in keys:
+            if (delegate := find_delegate(state, kind, key)) and (stop := explain_stop(state, kind, key, now_s)):
+                severity = Severity.CRITICAL if kind in ("backup-schedule", "alert-receiver") else Severity.WARNING
+                problems[AlertKind.OWNER_LOST, name_subject(kind, key)] = Problem(severity, delegate.resource, stop)
+                stopped.add((kind, key))
+            await trio.lowlevel.checkpoint()
+        commands = list(match_alerts(state, [AlertKind.OWNER_LOST], problems, now_s))
+        for command in commands:
+            await try_command(self._proposer, command)
+        return stopped, not commands
+
+
+def _find_next_lapse_s(state: State, now_s: float) -> float:
+    """Return when the next API key expires, or the next login at a provider lapses; infinity for never."""
+    ends = [key.expires_at_s for key in state.api_keys.values()]
+    ends += [find_lapse_s(state, account) for account in state.provider_users.values()]
+    return min((end_s for end_s in ends if end_s is not None and end_s > now_s), default=math.inf)
