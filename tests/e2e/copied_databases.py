@@ -13,6 +13,7 @@ import ctypes
 import errno
 import os
 import shutil
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -121,7 +122,8 @@ class Site:
     def call(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
         try:
             with self.cluster.client(self.door, timeout_s=60) as client:
-                answer = client.request(method, f"/api{path}", json=body)
+                while (answer := client.request(method, f"/api{path}", json=body)).status_code == 429:
+                    time.sleep(float(answer.headers["Retry-After"]))
         except httpx2.TransportError as error:
             raise ApiFailed(f"{method} {path}: {error!r}") from error
         if answer.status_code >= 300:

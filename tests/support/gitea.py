@@ -147,6 +147,8 @@ class GiteaRepository:
 
     def open_pull_request(self, branch: str) -> int:
         """Return the number of a new request to merge `branch` into main."""
+        # Gitea records a push in the background, and an empty repository has no pull requests.
+        wait_until(lambda: not self._server.call("GET", self.path)["empty"], 120, "the first push")
         body = {"title": branch, "head": branch, "base": "main"}
         return int(self._server.call("POST", f"{self.path}/pulls", body)["number"])
 
