@@ -121,7 +121,7 @@ def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
     site.deploy("shop", {**{f"shop/{name}": text for name, text in files.items()}, **neighbours})
     first = site.get_app("shop", "web")
     assert site.list_apps("shop") == ["db", "web"]
-    assert (first["status"], first["env"]) == ("running", {"GREETING": "", "PASSWORD": "s3cret-word"})
+    assert (first["status"], first["env"]) == ("running", {"GREETING": "", "PASSWORD": "$(HIVEMIND_SECRET_PASSWORD)"})
 
     hook = site.ask("POST", "/cicd/pipelines/shop/webhook")
 
@@ -209,7 +209,7 @@ def test_a_member_of_a_tenant_deploys_until_they_are_removed(site):
     assert (run["status"], "need permission nodes:update" in run["message"]) == ("failed", True), run
     site.ask("DELETE", "/tenants/team/members/joe")
     run = site.push("team", {"team/compose.yaml": _COMPOSE})
-    assert (run["status"], "the stack's owner" in run["message"]) == ("failed", True), run
+    assert (run["status"], "its owner was deleted" in run["message"]) == ("failed", True), run
 
 
 @pytest.mark.soak

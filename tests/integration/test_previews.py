@@ -62,7 +62,10 @@ def test_a_preview_follows_its_request_and_gets_nothing_of_production(gitea, clu
         number = repository.open_pull_request("cart")
         url = "https://shop-pr-1.preview.test"
         assert wait_for("deployed", first)["urls"] == [url]
-        assert site.get_app("shop-pr-1", "web")["env"] == {"MODE": "staging", "PASSWORD": "", "URL": url}
+        env = {"MODE": "$(HIVEMIND_SECRET_MODE)", "PASSWORD": "", "URL": url}
+        assert site.get_app("shop-pr-1", "web")["env"] == env
+        shown = cluster.cli(1, "exec", "web", "-n", "shop-pr-1", "--", "sh", "-c", "echo $MODE")
+        assert shown.stdout == "staging\n", shown.stderr
         wait_until(lambda: [each["target_url"] for each in repository.read_statuses(first)] == [url], 60.0, "the link")
 
         # The stack's owner is an admin, who could deploy this file to production.
