@@ -61,6 +61,7 @@ class Write:
     closes_domains: bool = False
 
 
+_OWNER = {"owner": "admin"}
 Recipe = Callable[[str], Write]
 """Takes an unused name, and creates the objects that the write needs."""
 
@@ -98,6 +99,7 @@ def _noun(
         f"POST {creation or path}": lambda name: Write(body(name), then=then(name)),
         f"PUT {one}": lambda name: existing(name, (change or body)(name)),
         f"DELETE {one}": existing,
+        f"PUT {one}/owner": lambda name: existing(name, _OWNER),
         **{f"POST {one}/{action}": existing for action in actions},
     }
 
@@ -574,6 +576,12 @@ def _outside(scene: Scene) -> dict[str, Any]:
         "POST /observability/tracing/configure": [export("tracing", f"{http}/{end}") for end in ("api/traces", "")],
         "POST /observability/logging/configure": [export("logging", endpoint) for endpoint in logs],
         **{f"POST /observability/{kind}/test": _export_test(scene, kind) for kind in ("logging", "tracing")},
+        **{f"PUT /observability/{kind}/owner": _export_test(scene, kind, _OWNER) for kind in ("logging", "tracing")},
+        "PUT /apps/{app_name}/image-updates/owner": _after(
+            scene,
+            lambda name: ("POST", "/deploy", _idle_app(name, image_updates={"mode": "notify"})),
+            lambda name, _: Write(_OWNER, [name]),
+        ),
         **_noun(scene, "/cloud/providers", "provider_name", scene.provider),
         **_noun(scene, "/cloud/pools", "pool_name", pool),
         "POST /cloud/instances": lambda name: Write(machine(name)),
@@ -588,9 +596,9 @@ def _outside(scene: Scene) -> dict[str, Any]:
     }
 
 
-def _export_test(scene: Scene, kind: str) -> Recipe:
+def _export_test(scene: Scene, kind: str, body: Any = None) -> Recipe:
     configure = ("POST", f"/observability/{kind}/configure", {"endpoint": scene.stand_ins.http})
-    return _after(scene, lambda name: configure, lambda name, _: Write())
+    return _after(scene, lambda name: configure, lambda name, _: Write(body))
 
 
 def _cluster(scene: Scene) -> dict[str, Any]:

@@ -81,15 +81,16 @@ function List() {
 }
 
 /** The target of a record is a path, or for several changes at once a list of methods with paths. @param {any} record */
-function describeRequest({ action, target }) {
+function describeRequest({ action, target, objects }) {
   if (!target) return action;
-  return /^[A-Z]+ /.test(target) ? target : `${action.split(" ")[0]} ${target}`;
+  const request = /^[A-Z]+ /.test(target) ? target : `${action.split(" ")[0]} ${target}`;
+  // The path of a creation does not name its object.
+  return objects?.length && action.endsWith(` ${target}`) ? `${request}: ${objects.join(", ")}` : request;
 }
 
 /** @type {import("../parts/table.js").Column[]} */
 const RECORDS = [
   { title: "Action", value: describeRequest, show: (record) => html`<span title=${describeRequest(record)}>${describeRequest(record)}</span>` },
-  { title: "Objects", value: (record) => record.objects?.join(", ") },
   { title: "Outcome", value: (record) => record.outcome, show: (record) => html`<${Status} of=${record.outcome} why=${record.message} tone=${record.outcome === "done" ? "good" : "bad"} />` },
   { title: "User", value: (record) => record.user_id },
   { title: "Login", value: (record) => (record.key_name ? `key ${record.key_name}` : record.login) },
