@@ -79,12 +79,16 @@ def list_deployed(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
     return () if app is None or pipeline.spec.deployment_config is None else (app.spec,)
 
 
-def _describe_pipeline(state: State, key: str) -> Delegate | None:
+def find_acting_pipeline(state: State, key: str) -> Pipeline | None:
+    """Return the pipeline; for a preview, that of its stack, for whose owner it acts."""
     pipeline = state.pipelines.get(key)
-    if pipeline is not None and pipeline.preview_of is not None:
-        # A preview acts for the owner of its stack.
-        pipeline = find_stack_pipeline(state, pipeline.preview_of.stack)
-    if pipeline is None:
+    if pipeline is None or pipeline.preview_of is None:
+        return pipeline
+    return find_stack_pipeline(state, pipeline.preview_of.stack)
+
+
+def _describe_pipeline(state: State, key: str) -> Delegate | None:
+    if (pipeline := find_acting_pipeline(state, key)) is None:
         return None
     return Delegate(
         kind="pipeline",

@@ -8,10 +8,10 @@ from consensus.log.features import OWNERS
 from consensus.model.cluster_image import tagged
 from consensus.model.image_pin import images_of
 from consensus.model.namespace import in_command, short, word
-from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person
+from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import ApiKey, trace_lineage
-from consensus.queries.delegates import Delegate, find_delegate, has_power, list_workloads
+from consensus.queries.delegates import Delegate, find_acting_pipeline, find_delegate, has_power, list_workloads
 from consensus.queries.provider_users import explain_lapse
 from consensus.rights import grants
 from consensus.rights.access import CHANGE_NODES, Need
@@ -22,16 +22,19 @@ from consensus.store.tables import list_keys
 
 def find_ownership(state: State, delegate: Delegate) -> Ownership | None:
     """Return None if the object is from an earlier version, and nobody has adopted it."""
-    row = state.ownerships.get(delegate.id)
-    if row is not None or delegate.kind != "pipeline":
+    if delegate.kind == "pipeline":
+        return _find_of_pipeline(state, state.pipelines[delegate.key])
+    return state.ownerships.get(delegate.id)
+
+
+def _find_of_pipeline(state: State, pipeline: Pipeline) -> Ownership | None:
+    row = state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
+    if row is not None or pipeline.spec.stack_config is None:
         return row
-    pipeline = state.pipelines[delegate.key]
-    if pipeline.spec.stack_config is None:
-        return None
     # Stacks have had owners before other objects, with all of their power.
     has_all = pipeline.author_rights == "nodes" or state.feature_level < OWNERS
     power = NodePower(by=pipeline.owner, provisional=True) if has_all else None
-    return Ownership(kind="pipeline", key=delegate.key, owner=pipeline.owner, node_power=power)
+    return Ownership(kind="pipeline", key=pipeline.name, owner=pipeline.owner, node_power=power)
 
 
 def trace_keys(state: State, person: Person) -> tuple[ApiKey, ...]:
@@ -92,18 +95,22 @@ def is_guarded(state: State, pipeline: Pipeline) -> bool:
 
 def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
     """Return None if the object has no owner, or does not act by itself."""
-    delegate = find_delegate(state, kind, key)
-    ownership = None if delegate is None else find_ownership(state, delegate)
+    if kind == "pipeline":
+        # Each request of a run asks, and the description of a stack reads all of its apps.
+        pipeline = find_acting_pipeline(state, key)
+        ownership = None if pipeline is None else _find_of_pipeline(state, pipeline)
+    else:
+        delegate = find_delegate(state, kind, key)
+        ownership = None if delegate is None else find_ownership(state, delegate)
     return None if ownership is None else ownership.owner
 
 
 def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
     """Return whether the runs of `pipeline` have power over nodes now."""
-    delegate = find_delegate(state, "pipeline", pipeline.name)
     # Nobody has reviewed the files of a pull request, so they get no power even from an admin.
-    if delegate is None or pipeline.preview_of is not None:
+    if pipeline.preview_of is not None:
         return False
-    if (ownership := find_ownership(state, delegate)) is None:
+    if (ownership := _find_of_pipeline(state, pipeline)) is None:
         return pipeline.author_rights == "nodes"
     return ownership.node_power is not None and may_change_nodes(state, ownership.node_power.by, now_s)
 
