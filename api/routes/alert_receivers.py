@@ -1,4 +1,4 @@
-"""Receivers of alerts: webhooks, Slack, e-mail and Alertmanager."""
+"""Receivers of alerts: webhooks, chats, e-mail, Alertmanager, and monitors of the cluster's heartbeat."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consensus.rights.access import Access
 
 ALERT_RECEIVER = declare_plain_noun(
     AlertReceiver,
-    about="Send alerts to webhooks, Slack, e-mail addresses and Alertmanager.",
+    about="Send alerts to webhooks, chats, e-mail addresses and Alertmanager.",
     columns={
         "NAME": "name",
         "MIN SEVERITY": "min_severity",
@@ -23,6 +23,10 @@ ALERT_RECEIVER = declare_plain_noun(
         "SLACK": "slack.secret",
         "E-MAIL": "email.to",
         "ALERTMANAGER": "alertmanager.url",
+        "DISCORD": "discord.secret",
+        "TELEGRAM": "telegram.chat_id",
+        "NTFY": "ntfy.topic",
+        "HEARTBEAT": "heartbeat.secret",
     },
 )
 

@@ -15,6 +15,7 @@ from api.views.container import time_or_none
 from consensus.commands import AcknowledgeAlert
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Alert
+from consensus.model.alert_titles import make_title
 from consensus.rights.access import Access
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
@@ -27,6 +28,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
         status: ``active`` or ``acknowledged``.
         namespace: that of the resource, if it is in one.
         kind: such as ``node-lost``; `subject` is the name of the app, node or backup schedule that it is about.
+        title: a few words. `message` has the cause and the next step.
     """
 
     id: str
@@ -40,6 +42,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
     created_at: str
     acknowledged_by: str | None
     acknowledged_at: str | None
+    title: str = ""
 
 
 def alert_item(state: State, alert: Alert) -> AlertItem:
@@ -56,6 +59,7 @@ def alert_item(state: State, alert: Alert) -> AlertItem:
         created_at=format_utc(alert.created_at_s),
         acknowledged_by=alert.acknowledged_by,
         acknowledged_at=time_or_none(alert.acknowledged_at_s),
+        title=make_title(alert),
     )
 
 

@@ -75,8 +75,8 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy or a part of a daemon fails; ``unhealthy`` without a
-            leader, or if this node's copy of the state differs from the others.
+        status: ``degraded`` while a component is not healthy, a part of a daemon fails, or an alert is critical;
+            ``unhealthy`` without a leader, or if this node's copy of the state differs from the others.
         stale: whether the node has no leader. Then containers and services are ``unknown``, the alerts are the last
             ones that it has learned, and only nodes that it hears by gossip count as healthy.
     """
@@ -187,7 +187,9 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach, known: Healt
         each for each in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)) if each[0] != cluster.node_id
     ]
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
-    is_whole = words == {"healthy"} and not failing and not state.list_alerts(AlertKind.POOL_FAILED)
+    # Whatever the client may see: the status is that of the cluster.
+    is_alarmed = state.get_members(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
+    is_whole = words == {"healthy"} and not (failing or is_alarmed or state.list_alerts(AlertKind.POOL_FAILED))
     return HealthAnswer(
         status="unhealthy" if stale or cluster.unfit else "healthy" if is_whole else "degraded",
         components=components,

@@ -26,13 +26,22 @@ def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
 
 def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     """Return warnings about apps that publish the ports of domains, if one of `specs` has a domain."""
-    if not any(isinstance(spec, AppSpec) and spec.routes for spec in specs):
+    apps = {(spec.namespace, short(spec.name)): spec for spec in specs if isinstance(spec, AppSpec)}
+    if not any(spec.routes for spec in apps.values()):
         return []
+
+    def find_lasting_publisher(port: int) -> str | None:
+        """The state still has the ports that this very change takes away."""
+        key = call.state.find_publisher(PublishedPort(port, "tcp"))
+        app = None if key is None else call.state.apps.get(key)
+        coming = None if app is None else apps.get((app.spec.namespace, short(app.name)))
+        return key if coming is None or (port, "tcp") in coming.published_addresses else None
+
     return [
         f"routes: the nodes cannot answer domains at port {port}, because {noun} publishes it"
         for port in get_domain_ports(call.state)
         for noun, publisher in (
-            ("an app", call.state.find_publisher(PublishedPort(port, "tcp"))),
+            ("an app", find_lasting_publisher(port)),
             ("a service", call.state.service_by_host_port.get((port, "tcp"))),
         )
         if publisher is not None

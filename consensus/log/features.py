@@ -157,7 +157,7 @@ from consensus.commands.volume_group import (
 )
 from consensus.log.struct_fields import list_fields, may_contain
 from consensus.model.alert import Alert, AlertKind
-from consensus.model.alert_receiver import EmailTarget, Silence
+from consensus.model.alert_receiver import AlertReceiver, EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
 from consensus.model.backup import BackupSpec, S3Target
@@ -543,6 +543,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Origin, "objects"): OWNERS,
     (AuditNote, "objects"): OWNERS,
     (Tenant, "payer"): OWNERS,
+    **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},
     (Cluster, "ca_rotation"): 5,
 }
 """Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""

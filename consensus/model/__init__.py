@@ -67,5 +67,6 @@ second_factor.py     the second factors of users
 login_provider.py    OpenID Connect providers, and their users
 audit.py             the audit log; origin.py: the user's request that led to a command
 alert.py             alerts; alert_receiver.py: who hears of them
+alert_titles.py      the short title of each kind of alert
 event.py             events
 """

@@ -12,10 +12,12 @@ from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
+from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.urls import server_problems, url_problems
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
-_KINDS = ("webhook", "slack", "email", "alertmanager")
+_KINDS = ("webhook", "slack", "email", "alertmanager", "discord", "telegram", "ntfy", "heartbeat")
+LEAST_HEARTBEAT_S = 10.0
 _MAIL_SERVER = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
 _MAIL_ADDRESS = re.compile(r"""([^@\s,<>()\[\]\\:;"]+|"[^@\s,<>\\"]+")@([^@\s,<>()\[\]\\:;"]+|\[[\w.:]+\])""")
 """RFC 5322, without comments."""
@@ -123,8 +125,60 @@ class AlertmanagerTarget(Struct, frozen=True, kw_only=True, forbid_unknown_field
     secret: SecretName = ""
 
 
+class DiscordTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A webhook of a channel of Discord. `secret`: the secret with its URL."""
+
+    secret: SecretName
+
+
+class TelegramTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A chat of Telegram, to which a bot writes.
+
+    Attributes:
+        secret: the secret with the bot's token.
+        chat_id: the number of the chat, or ``@name`` of a channel.
+        url: of the Bot API, for a server of your own.
+    """
+
+    secret: SecretName
+    chat_id: int | Annotated[str, Meta(pattern=r"^(-?[0-9]{1,20}|@[A-Za-z0-9_]{1,64})$")]
+    url: str = "https://api.telegram.org"
+
+
+class NtfyTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A topic of ntfy.
+
+    Attributes:
+        topic: whoever knows the name of an unprotected topic can read it, and viewers see it here.
+        url: of the server, without the topic.
+        secret: the secret with the login: an access token, or `user:password`.
+    """
+
+    topic: Annotated[str, Meta(pattern=r"^[-_A-Za-z0-9]{1,64}$")]
+    url: str = "https://ntfy.sh"
+    secret: SecretName = ""
+
+
+class HeartbeatTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A monitor outside, which gets a GET request while the cluster has a leader, and alerts when those stop.
+
+    Attributes:
+        secret: the secret with the URL.
+        interval: between two requests.
+    """
+
+    secret: SecretName
+    interval: Duration = "1m"
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        unreadable = list(duration_problems(self, ("interval",), positive=("interval",)))
+        yield from unreadable
+        if not unreadable and duration_s(self.interval) < LEAST_HEARTBEAT_S:
+            yield "interval", f"expected at least {LEAST_HEARTBEAT_S:g}s, got {self.interval}"
+
+
 class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Gets the cluster's alerts, and their ends. Exactly one of the last four fields is set.
+    """Gets the cluster's alerts, and their ends. Exactly one of the fields from `webhook` on is set.
 
     Attributes:
         min_severity: less severe alerts are left out.
@@ -138,6 +192,10 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     slack: SlackTarget | None = None
     email: EmailTarget | None = None
     alertmanager: AlertmanagerTarget | None = None
+    discord: DiscordTarget | None = None
+    telegram: TelegramTarget | None = None
+    ntfy: NtfyTarget | None = None
+    heartbeat: HeartbeatTarget | None = None
 
     @property
     def kind(self) -> str:
@@ -160,12 +218,17 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             yield "", f"expected exactly one of {', '.join(kinds)}, got {' and '.join(given) or 'none'}"
         if self.webhook is not None and not self.webhook.url and not self.webhook.secret:
             yield "webhook", "expected url or secret, got none"
-        for name in ("webhook", "alertmanager"):
+        for name in ("webhook", "alertmanager", "telegram", "ntfy"):
             url = "" if kinds[name] is None else kinds[name].url
-            if (url and not is_url(url)) or (name in given and name == "alertmanager" and not url):
-                yield f"{name}.url", f"expected a URL without a login, such as http://{name}:9093"
+            if (url and not is_url(url)) or (name in given and name != "webhook" and not url):
+                example = (
+                    f"http://{name}:9093" if name in ("webhook", "alertmanager") else f"https://{name}.example.com"
+                )
+                yield f"{name}.url", f"expected a URL without a login, such as {example}"
             elif url:
                 yield from url_problems(f"{name}.url", url)
+        if self.heartbeat is not None:
+            yield from ((f"heartbeat.{path}", message) for path, message in self.heartbeat.problems())
         if self.email is not None:
             for path, message in self.email.problems():
                 yield f"email.{path}", message

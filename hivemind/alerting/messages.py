@@ -2,40 +2,81 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
 from typing import Any
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.alert import Alert
-from consensus.model.alert_receiver import EmailTarget
+from consensus.model.alert import Alert, Severity
+from consensus.model.alert_receiver import EmailTarget, NtfyTarget, TelegramTarget
+from consensus.model.alert_titles import make_title
 from hivemind.alerting.notice import Notice
 
 SLACK_LINES = 20
 LINE_LENGTH = 500
 LIFETIME_S = 300.0
 """Alertmanager takes an alert as ended if it is not repeated for so long."""
+_DISCORD_LIMIT, _TELEGRAM_LIMIT, _NTFY_LIMIT = 2000, 4096, 4000
+_NTFY_PRIORITIES = {Severity.CRITICAL: 5, Severity.WARNING: 4, Severity.INFO: 3}
+_MARKDOWN = re.compile(r"[\\*_~`|\[\]<>]")
 _NO_TIME = "0001-01-01T00:00:00Z"
 
 
 def title(notice: Notice) -> str:
-    """A line such as ``2 new alerts, 1 resolved``; for a single alert its message."""
+    """A line such as ``2 new alerts, 1 resolved``; for a single alert its title."""
     alerts = [*notice.begun, *notice.ended]
     if len(alerts) == 1:
         word = alerts[0].severity.value if notice.begun else "resolved"
-        return f"{word}: {_line(alerts[0].message)}"
+        return f"{word}: {_line(make_title(alerts[0]))}"
     new = f"{len(notice.begun)} new alert{'s' * (len(notice.begun) != 1)}" if notice.begun else ""
     return ", ".join(filter(None, (new, f"{len(notice.ended)} resolved" if notice.ended else "")))
 
 
 def slack(notice: Notice) -> dict[str, Any]:
     """The body for an incoming webhook."""
-    lines = [f"*{word}* {_escaped(_line(alert.message))}" for word, alert in _entries(notice)]
+    lines = [f"*{word}* {_escaped(_describe(alert))}" for word, alert in _entries(notice)]
     left_out = len(lines) - SLACK_LINES
     if left_out > 0:
         lines[SLACK_LINES:] = [f"and {left_out} more: `hivemind alert ls`"]
     return {"text": "\n".join(lines)}
+
+
+def discord(notice: Notice) -> dict[str, Any]:
+    """The body for a webhook. An app's output in a message must neither format it nor call anybody."""
+    lines = [f"**{word}** " + _MARKDOWN.sub(r"\\\g<0>", _describe(alert)) for word, alert in _entries(notice)]
+    return {"content": _join_within(lines, _DISCORD_LIMIT), "allowed_mentions": {"parse": []}}
+
+
+def telegram(notice: Notice, target: TelegramTarget) -> dict[str, Any]:
+    """The body for the method sendMessage. Without `parse_mode`, the text is plain."""
+    lines = [f"{word} {_describe(alert)}" for word, alert in _entries(notice)]
+    text = _join_within(lines, _TELEGRAM_LIMIT)
+    return {"chat_id": target.chat_id, "text": text, "link_preview_options": {"is_disabled": True}}
+
+
+def ntfy(notice: Notice, target: NtfyTarget) -> dict[str, Any]:
+    """The body for the root URL of a server."""
+    lines = [f"{word} {_describe(alert)}" for word, alert in _entries(notice)]
+    priority = max(
+        (_NTFY_PRIORITIES[alert.severity] for alert in notice.begun), default=_NTFY_PRIORITIES[Severity.INFO]
+    )
+    message = _join_within(lines, _NTFY_LIMIT)
+    return {"topic": target.topic, "title": title(notice), "message": message, "priority": priority}
+
+
+def _join_within(lines: Sequence[str], limit_bytes: int) -> str:
+    """Join as many lines as fit, and count the others. Bytes are the strictest of the services' units."""
+    for count in range(min(len(lines), SLACK_LINES), 0, -1):
+        more = [f"and {len(lines) - count} more: hivemind alert ls"] if lines[count:] else []
+        if len((text := "\n".join([*lines[:count], *more])).encode()) <= limit_bytes:
+            return text
+    return "\n".join(lines).encode()[:limit_bytes].decode(errors="ignore")
+
+
+def _describe(alert: Alert) -> str:
+    return _line(f"{make_title(alert)}: {alert.message}")
 
 
 def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
@@ -48,7 +89,8 @@ def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
     message["Auto-Submitted"] = "auto-generated"
     message.set_content(
         "\n".join(
-            f"{word}: {alert.message}\n    {alert.resource}, since {format_utc(alert.created_at_s)}\n"
+            f"{word}: {make_title(alert)}\n    {alert.message}\n"
+            f"    {alert.resource}, since {format_utc(alert.created_at_s)}\n"
             for word, alert in _entries(notice)
         )
     )
@@ -92,7 +134,7 @@ def _alert(alert: Alert, end: str) -> dict[str, Any]:
             "severity": alert.severity.value,
             "resource": alert.resource,
         },
-        "annotations": {"summary": alert.message},
+        "annotations": {"summary": alert.message, "title": make_title(alert)},
         "startsAt": format_utc(alert.created_at_s),
         "endsAt": end,
     }

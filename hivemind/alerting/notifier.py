@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from functools import partial
+from typing import NoReturn
 
 import structlog
 import trio
@@ -14,6 +15,8 @@ from api.interfaces.exports import ExportStatus
 from consensus.commands import RecordSentAlerts
 from consensus.encoding.digest import digest_row
 from consensus.model.alert_receiver import AlertReceiver
+from consensus.model.quantity import duration_s
+from consensus.queries.owners import explain_stop
 from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -27,6 +30,8 @@ from runtime.supervision.containment import explain
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
+
+_BEAT_AGAIN_S = 10.0
 
 
 class Pace(Struct, frozen=True, kw_only=True):
@@ -112,6 +117,8 @@ class AlertNotifier:
             self._problems.clear()
 
     async def _send_notices(self, receiver: AlertReceiver) -> None:
+        if receiver.heartbeat is not None:
+            await self._beat(receiver, duration_s(receiver.heartbeat.interval))
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
         repeat_at = trio.current_time()
         while True:
@@ -135,6 +142,22 @@ class AlertNotifier:
             if notice.is_news:
                 await self._record(receiver, notice)
                 await trio.sleep(self._pace.pause_s)
+
+    async def _beat(self, receiver: AlertReceiver, interval_s: float) -> NoReturn:
+        """Tell a monitor outside that the cluster lives. A leader without a majority steps down, and falls silent."""
+        while True:
+            problem = explain_stop(self._fsm.state, "alert-receiver", receiver.name, self._now_s())
+            try:
+                problem = problem or await self._senders.send(receiver, Notice([], [], []))
+            except (TargetAway, TargetRefuses) as error:
+                problem = str(error)
+            if problem:
+                self._failed(receiver.name, problem)
+            else:
+                self._problems.pop(receiver.name, None)
+                self._sent += 1
+            # One lost request must not pass for the death of the cluster.
+            await trio.sleep(min(interval_s, _BEAT_AGAIN_S) if problem else interval_s)
 
     async def _due(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
         """What to send, as soon as there is something."""

@@ -26,6 +26,7 @@ from runtime.user_urls import UserUrls
 TIMEOUT_S = 15.0
 _NO_PASSWORDS = re.compile("basic authentication is (disabled|not supported)", re.IGNORECASE)
 """The answers of Microsoft 365 to a password."""
+_BOT_TOKEN = re.compile(rb"[0-9]+:[\w-]+")
 _JSON = {"Content-Type": "application/json"}
 
 
@@ -72,6 +73,19 @@ class Senders:
             return await self._mail(receiver.email, notice, secret)
         if receiver.slack is not None:
             await self._post("Slack", _url_in(secret, receiver.secret), messages.slack(notice))
+        elif receiver.discord is not None:
+            await self._post("Discord", _url_in(secret, receiver.secret), messages.discord(notice))
+        elif receiver.telegram is not None:
+            if secret is None or not _BOT_TOKEN.fullmatch(secret):
+                raise TargetAway(f"secret {receiver.secret!r} is not a bot's token, such as 123456:ABC-DEF")
+            url = f"{receiver.telegram.url.rstrip('/')}/bot{secret.decode()}/sendMessage"
+            await self._post("Telegram", url, messages.telegram(notice, receiver.telegram))
+        elif receiver.ntfy is not None:
+            await self._post("ntfy", receiver.ntfy.url, messages.ntfy(notice, receiver.ntfy), secret)
+        elif receiver.heartbeat is not None:
+            async with self._urls.client(timeout_s=TIMEOUT_S) as client:
+                request = client.get(_url_in(secret, receiver.secret))
+                check_answer("the monitor", await fetch_answer("the monitor", request))
         elif receiver.alertmanager is not None:
             url = receiver.alertmanager.url.rstrip("/")
             await self._post(url, f"{url}/api/v2/alerts", messages.alertmanager(notice, self._now_s()), secret)

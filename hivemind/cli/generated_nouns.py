@@ -8,7 +8,7 @@ from hivemind.cli.templates.generated_groups import PlainNoun
 PLAIN_NOUNS = (
     PlainNoun(
         command="alert-receiver",
-        about="Send alerts to webhooks, Slack, e-mail addresses and Alertmanager.",
+        about="Send alerts to webhooks, chats, e-mail addresses and Alertmanager.",
         one="an alert receiver",
         many="alert receivers",
         path="/alert-receivers",
@@ -21,6 +21,10 @@ PLAIN_NOUNS = (
             "SLACK": "slack.secret",
             "E-MAIL": "email.to",
             "ALERTMANAGER": "alertmanager.url",
+            "DISCORD": "discord.secret",
+            "TELEGRAM": "telegram.chat_id",
+            "NTFY": "ntfy.topic",
+            "HEARTBEAT": "heartbeat.secret",
         },
     ),
     PlainNoun(

@@ -64,6 +64,10 @@ RECEIVERS = {
     "slack": {"secret": NAMED},
     "email": {"to": ["ops@mail.test"], "from": "me@mail.test", "server": "mail.test", "secret": NAMED},
     "alertmanager": {"url": "https://alerts.test", "secret": NAMED},
+    "discord": {"secret": NAMED},
+    "telegram": {"secret": NAMED, "chat_id": "-1"},
+    "ntfy": {"topic": "ops", "secret": NAMED},
+    "heartbeat": {"secret": NAMED},
 }
 STACK = {
     "compose": {"services": {"web": {"image": "x", "environment": ENV}}, "secrets": {"key": {"content": SECRET}}},
@@ -139,6 +143,10 @@ PLANTED: list[tuple[str, Any]] = [
 URL = f"https://ann:{SECRET}@server.test/a/b"
 CARELESS: list[tuple[str, Any]] = [
     *(("POST /alert-receivers", {"name": "new", kind: {"url": URL}}) for kind in ("webhook", "alertmanager")),
+    *(
+        ("POST /alert-receivers", {"name": "new", kind: {**RECEIVERS[kind], "url": URL}})
+        for kind in ("telegram", "ntfy")
+    ),
     (
         "POST /alert-receivers",
         {"name": "new", "email": {**RECEIVERS["email"], "oauth2": {"token_url": URL, "client_id": "id"}}},

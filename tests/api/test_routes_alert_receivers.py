@@ -37,7 +37,10 @@ async def test_a_receiver_is_created_tested_and_deleted(world: Any, admin: Any) 
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
-        ({"name": "a"}, "expected exactly one of webhook, slack, email, alertmanager, got none"),
+        (
+            {"name": "a"},
+            "expected exactly one of webhook, slack, email, alertmanager, discord, telegram, ntfy, heartbeat, got none",
+        ),
         ({**HOOK, "email": MAIL}, "got webhook and email"),
         ({"name": "a", "webhook": {}}, "webhook: expected url or secret"),
         ({"name": "a", "webhook": {"url": "https://ann:secret@ops.example"}}, "webhook.url: expected a URL without"),

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.model.alert import Alert, Severity
+from consensus.model.alert import Alert, AlertKind, Severity
 
 
 async def test_alerts_are_listed_acknowledged_and_gone_when_resolved(admin: Any, world: Any) -> None:
@@ -32,3 +34,14 @@ async def test_alerts_are_listed_acknowledged_and_gone_when_resolved(admin: Any,
     for method, path in (("GET", "/alerts/a1"), ("POST", "/alerts/a1/acknowledge")):
         status, error = await admin.send(method, path)
         assert (status, error["code"]) == (404, "resource_not_found")
+
+
+@pytest.mark.parametrize(("severity", "status"), [(Severity.WARNING, "healthy"), (Severity.CRITICAL, "degraded")])
+async def test_the_status_is_no_better_than_a_critical_alert(
+    world: Any, admin: Any, severity: Any, status: str
+) -> None:
+    kind = AlertKind.VOLUME_FULL
+    full = Alert(id=kind.id_of("a"), severity=severity, resource="volume/shop/data", message="full", created_at_s=0)
+    await world.propose(RaiseAlert(full))
+    assert (await admin.get("/health"))["status"] == status
+    assert (await admin.get(f"/alerts/{full.id}"))["title"] == "Volume shop/data is running out of space"

@@ -93,6 +93,14 @@ async def test_users_see_the_domains_of_their_apps(admin: Any, world: World) -> 
     assert answer["data"] == {"domains": [{"name": "a.example"}, {"name": "red.example"}], "domain": None}
 
 
+async def test_a_deploy_that_gives_up_the_port_of_domains_is_not_warned_of_it(admin: Any) -> None:
+    before = {"image": "web", "ports": [{"target": 80, "published": "80"}]}
+    after = {"image": "web", "x-hivemind": {"routes": ["a.example=80"]}}
+    for service in (before, after):
+        status, answer = await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": service}}})
+        assert (status, "cannot answer domains" in str(answer)) == (200, False), answer
+
+
 async def test_an_app_that_has_the_port_of_domains_is_named(admin: Any) -> None:
     old = {"name": "old", "image": "web", "ports": [{"container_port": 80, "host_port": 80}]}
     web = {"name": "web", "image": "web", "ports": [{"container_port": 80}], "routes": [{"domain": "a.example"}]}

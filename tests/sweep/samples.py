@@ -148,4 +148,6 @@ class Samples:
 def _receivers(stand_ins: StandIns) -> tuple[dict[str, Any], ...]:
     email = {"to": ["ops@mail.test"], "from": "cluster@mail.test", "server": stand_ins.smtp, "secret": "login"}
     web = {"url": stand_ins.http, "secret": "login"}
-    return {"webhook": web}, {"slack": {"secret": "url"}}, {"email": email}, {"alertmanager": web}
+    by_secret = ({kind: {"secret": "url"}} for kind in ("slack", "discord", "heartbeat"))
+    chats = {"telegram": {**web, "chat_id": 1}}, {"ntfy": {**web, "topic": "ops"}}
+    return {"webhook": web}, *by_secret, {"email": email}, {"alertmanager": web}, *chats

@@ -579,7 +579,7 @@ def _outside(scene: Scene) -> dict[str, Any]:
         **{f"PUT /observability/{kind}/owner": _export_test(scene, kind, _OWNER) for kind in ("logging", "tracing")},
         "PUT /apps/{app_name}/image-updates/owner": _after(
             scene,
-            lambda name: ("POST", "/deploy", _idle_app(name, image_updates={"mode": "notify"})),
+            lambda name: ("POST", "/deploy", _idle_app(name, resolve_image=True, image_updates={"mode": "notify"})),
             lambda name, _: Write(_OWNER, [name]),
         ),
         **_noun(scene, "/cloud/providers", "provider_name", scene.provider),

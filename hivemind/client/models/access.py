@@ -16,6 +16,7 @@ class Alert(Struct, frozen=True, kw_only=True):
         status: ``active`` or ``acknowledged``.
         namespace: that of the resource, if it is in one.
         kind: such as ``node-lost``; `subject` is the name of the app, node or backup schedule that it is about.
+        title: a few words. `message` has the cause and the next step.
     """
 
     id: str
@@ -29,6 +30,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     subject: str = ""
     acknowledged_by: str | None = None
     acknowledged_at: datetime | None = None
+    title: str = ""
 
 
 class PriorityClass(Struct, frozen=True, kw_only=True):

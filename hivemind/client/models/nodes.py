@@ -511,8 +511,8 @@ class Health(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy or a part of a daemon fails; ``unhealthy`` without a
-            leader, or if this node's copy of the state differs from the others.
+        status: ``degraded`` while a component is not healthy, a part of a daemon fails, or an alert is critical;
+            ``unhealthy`` without a leader, or if this node's copy of the state differs from the others.
         stale: whether the node has no leader. Then containers and services are ``unknown``, the alerts are the last
             ones that it has learned, and only nodes that it hears by gossip count as healthy.
     """

@@ -11,7 +11,7 @@ from hivemind.client.models.images import NodeProblem
 
 
 class AlertReceiver(Struct, frozen=True, kw_only=True):
-    """Gets the cluster's alerts, and their ends. Exactly one of the last four fields is set.
+    """Gets the cluster's alerts, and their ends. Exactly one of the fields from `webhook` on is set.
 
     Attributes:
         min_severity: less severe alerts are left out.
@@ -25,6 +25,10 @@ class AlertReceiver(Struct, frozen=True, kw_only=True):
     slack: dict[str, Any] | None = None
     email: dict[str, Any] | None = None
     alertmanager: dict[str, Any] | None = None
+    discord: dict[str, Any] | None = None
+    telegram: dict[str, Any] | None = None
+    ntfy: dict[str, Any] | None = None
+    heartbeat: dict[str, Any] | None = None
 
 
 class ExportTest(Struct, frozen=True, kw_only=True):

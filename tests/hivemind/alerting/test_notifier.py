@@ -16,7 +16,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.errors import Unavailable
 from consensus.log.features import LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, Silence, WebhookTarget
+from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, HeartbeatTarget, Silence, WebhookTarget
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import Committed
 from hivemind.alerting.notice import Notice
@@ -111,6 +111,21 @@ async def test_alerts_that_come_together_are_one_message(autojump_clock: trio.te
     assert world.sent[1:] == [("ops", [], ["node-lost.n1", "node-lost.n3"])]
     await world.lead(600)
     assert len(world.sent) == 2, "a new leader repeats nothing"
+
+
+async def test_a_heartbeat_goes_on_while_there_is_a_leader(autojump_clock: trio.testing.MockClock) -> None:
+    world = World()
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
+    beating = AlertReceiver(name="ops", heartbeat=HeartbeatTarget(secret="url"))
+    world.feed.fsm.state = replace(
+        world.feed.state, alert_receivers=world.feed.state.alert_receivers.set("ops", beating)
+    )
+    await world.lead(150)
+    await trio.sleep(600)
+    assert world.sent == [("ops", [], [])] * 3
+    world.away.add("ops")
+    await world.lead(25)
+    assert world.attempts == 3 + 3, "a failed one is repeated before the monitor misses it"
 
 
 async def test_a_dead_receiver_delays_no_other(autojump_clock: trio.testing.MockClock) -> None:

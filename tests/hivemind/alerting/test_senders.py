@@ -12,11 +12,22 @@ from itertools import filterfalse
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, EmailTarget, SlackTarget, WebhookTarget
+from consensus.model.alert import AlertKind
+from consensus.model.alert_receiver import (
+    AlertmanagerTarget,
+    AlertReceiver,
+    EmailTarget,
+    NtfyTarget,
+    SlackTarget,
+    TelegramTarget,
+    WebhookTarget,
+)
+from consensus.model.alert_titles import make_title
 from hivemind.alerting import messages
 from hivemind.alerting.notice import Notice
 from hivemind.alerting.senders import Senders
@@ -40,7 +51,7 @@ class Target:
         self.got: list[tuple[str, str, Any]] = []
 
     async def handle(self, request: RegistryRequest) -> RegistryAnswer:
-        body = json.loads(b"".join([piece async for piece in request.body]))
+        body = json.loads(b"".join([piece async for piece in request.body]) or "null")
         self.got.append((request.path, request.headers.get("authorization", ""), body))
         return RegistryAnswer(status=self.status, headers={"Content-Length": "4"}, body=b"no\n\n")
 
@@ -93,7 +104,9 @@ async def test_slack(target: Target) -> None:
     await own.send(receiver, NEWS)
     ((path, _, body),) = target.got
     assert path == "/services/T0/B0/t0ken"
-    assert body == {"text": "*CRITICAL* n1 does not answer\n*RESOLVED* n2 does not answer"}
+    assert body == {
+        "text": "*CRITICAL* Node n1 is lost: n1 does not answer\n*RESOLVED* Node n2 is lost: n2 does not answer"
+    }
     assert await own.test(receiver) == ""
     target.status = 404
     assert await own.test(receiver) == "Slack answers 404: no"
@@ -101,8 +114,48 @@ async def test_slack(target: Target) -> None:
 
 def test_long_messages_to_slack_are_cut() -> None:
     text = messages.slack(Notice([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
-    assert text.startswith("*CRITICAL* &lt;n0&gt; does not answer\n")
+    assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not answer\n")
     assert text.endswith("\nand 10 more: `hivemind alert ls`")
+
+
+def test_every_kind_of_alert_has_a_short_title_of_its_own() -> None:
+    titles = {make_title(alert("shop/web", kind)) for kind in AlertKind}
+    assert (len(titles), max(map(len, titles)) <= 60) == (len(AlertKind), True)
+
+
+async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
+    own = senders(url=f"{target.url}/t0ken", bot="123:t0-ken", login="tk_abc")
+    for kind, fields in {
+        "discord": {"secret": "url"},
+        "telegram": {"secret": "bot", "chat_id": -100, "url": target.url},
+        "ntfy": {"topic": "ops", "url": target.url, "secret": "login"},
+        "heartbeat": {"secret": "url"},
+    }.items():
+        receiver, target.status = msgspec.convert({"name": "it", kind: fields}, AlertReceiver), 200
+        await own.send(receiver, Notice([alert("n_1")], [], []))
+        target.status = 404
+        refusal = await own.test(receiver)
+        assert ("answers 404" in refusal, "t0" in refusal) == (True, False)
+    discord, telegram, ntfy, heartbeat = target.got[::2]
+    line = "Node n_1 is lost: n_1 does not answer"
+    content = "**CRITICAL** " + line.replace("_", "\\_")
+    assert discord == ("/t0ken", "", {"content": content, "allowed_mentions": {"parse": []}})
+    assert (telegram[0], telegram[2]["chat_id"], telegram[2]["text"]) == (
+        "/bot123:t0-ken/sendMessage",
+        -100,
+        f"CRITICAL {line}",
+    )
+    body = {"topic": "ops", "title": "critical: Node n_1 is lost", "message": f"CRITICAL {line}", "priority": 5}
+    assert (ntfy, heartbeat) == (("/", "Bearer tk_abc", body), ("/t0ken", "", None))
+
+
+@pytest.mark.parametrize("text", ["a", "*", "\U0001f600"])
+@pytest.mark.parametrize("count", [1, 200])
+def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> None:
+    notice = Notice([replace(alert("n1"), message=text * 5000)] * count, [], [])
+    assert 0 < len(messages.discord(notice)["content"].encode()) <= 2000
+    assert 0 < len(messages.telegram(notice, TelegramTarget(secret="bot", chat_id=1))["text"].encode()) <= 4096
+    assert 0 < len(messages.ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
 
 
 async def test_failures_say_why_and_keep_secrets(target: Target) -> None:
@@ -144,9 +197,11 @@ async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
             del server.messages[1:], server.recipients[1:]
     (message,) = server.messages
     assert server.recipients == [["ops@example.com", "ann@example.com"]]
-    assert message["Subject"] == "[Hivemind] critical: n1 n2 does not answer"
+    assert message["Subject"] == "[Hivemind] critical: Node n1 n2 is lost"
     assert message["From"] == "hivemind@example.com"
-    assert "CRITICAL: n1\nn2 does not answer\n    node/n1" in message.get_content().replace("\r\n", "\n")
+    assert "CRITICAL: Node n1\nn2 is lost\n    n1\nn2 does not answer\n    node/n1" in message.get_content().replace(
+        "\r\n", "\n"
+    )
 
 
 def _mail_to(server: SmtpServer, address: str = "ops@example.com") -> AlertReceiver:

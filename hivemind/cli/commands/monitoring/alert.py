@@ -28,6 +28,7 @@ _COLUMNS = {
     "RESOURCE": "resource",
     "SINCE": "created_at",
     "ACKNOWLEDGED BY": "acknowledged_by",
+    "TITLE": "title",
     "MESSAGE": "message",
 }
 

@@ -69,7 +69,9 @@ def _print_alerts(session: Session) -> None:
         return  # The health is public, and the alerts are not.
     alerts = sorted(alerts, key=lambda alert: alert["severity"] != "critical")
     for alert in alerts[:_MOST_ALERTS]:
-        print_remark(escape_controls(f"{alert['severity']}: {describe_alert(alert)}"))
+        # Earlier versions have no titles.
+        words = filter(None, (alert["severity"], alert.get("title"), describe_alert(alert)))
+        print_remark(escape_controls(": ".join(words)))
     if alerts[_MOST_ALERTS:]:
         print_remark(f"and {len(alerts) - _MOST_ALERTS} more: `hivemind alert ls`")
 

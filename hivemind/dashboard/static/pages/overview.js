@@ -24,6 +24,7 @@ const allowed = (operation, path) => (may(operation) ? path : null);
 
 export function Overview() {
   const user = useStore(greeting);
+  const seesNodes = may("GET /nodes");
   const nodes = useRows(allowed("GET /nodes", "/nodes"), { every: 5 }).rows;
   const { rows: apps, error } = useRows(allowed("GET /apps", "/apps"), { fields: "name,namespace,status,replicas,running_replicas" });
   const alerts = useRows(allowed("GET /alerts", "/alerts")).rows?.filter((alert) => alert.status !== "resolved");
@@ -49,7 +50,7 @@ export function Overview() {
         <p>Run an image, or paste a compose file.${nodes?.length === 1 && " With two more machines, the cluster survives the loss of one."}</p>
         ${may("POST /deploy") && html`<a class="button primary" href="deploy">Deploy</a>`} ${nodes?.length === 1 && html`<${AddMachine} kind="" />`}
       <//><br />`}
-    ${may("GET /history") && html`<${Usage} parameters=${{ by: nodes ? "node" : "app" }} title=${nodes ? "Node usage" : "App usage"} />`}
+    ${may("GET /history") && html`<${Usage} parameters=${{ by: seesNodes ? "node" : "app" }} title=${seesNodes ? "Node usage" : "App usage"} />`}
     <div class="columns">
       ${unnamed.length > 0 &&
       html`<${Panel} title="Apps that need attention">
@@ -70,7 +71,7 @@ export function Overview() {
           : html`<p class="nothing">No events yet.</p>`}
       <//>`}
     </div>
-    ${!nodes && !apps && html`<${Empty} title=${`${user?.username} has no permission to see apps or nodes.`}><p>An administrator can grant a role.</p><//>`}
+    ${!seesNodes && !may("GET /apps") && html`<${Empty} title=${`${user?.username} has no permission to see apps or nodes.`}><p>An administrator can grant a role.</p><//>`}
   <//>`;
 }
 

@@ -82,12 +82,13 @@ export function Alerts({ rows }) {
   return html`<ul class="alerts">
     ${rows.slice(0, shown).map((alert) => {
       const [remedy, page, tab] = REMEDIES[alert.kind] ?? ["", ""];
-      const hasAdvice = alert.kind === "app-failing" && alert.message.includes("`hivemind ");
+      const hasAdvice = alert.message.includes("`hivemind ");
       const isHomeless = alert.kind === "app-failing" && alert.message.includes("no node fits");
       const name = alert.subject.split("/").at(-1);
       return html`<li key=${alert.id}>
         <div>
-          <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${prose(alert.message)}</b></p>
+          <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${alert.title}</b></p>
+          <p>${prose(alert.message)}</p>
           ${remedy && !hasAdvice && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
           <p class="faint">Started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</p>
         </div>

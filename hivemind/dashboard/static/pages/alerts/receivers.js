@@ -13,13 +13,13 @@ import { Empty } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 
 /** The ways to a receiver, each a field of its spec. @type {Record<string, string>} */
-const WAYS = { email: "Email", slack: "Slack or Mattermost", webhook: "Webhook", alertmanager: "Alertmanager" };
+const WAYS = { email: "Email", slack: "Slack or Mattermost", discord: "Discord", telegram: "Telegram", ntfy: "ntfy", webhook: "Webhook", alertmanager: "Alertmanager", heartbeat: "Heartbeat" };
 
 /** @param {any} one */
 const wayOf = (one) => Object.keys(WAYS).find((way) => one[way]) ?? "webhook";
 
 /** @param {any} one */
-const addressOf = (one) => one.email?.to.join(", ") ?? (one[wayOf(one)].url || `secret ${one[wayOf(one)].secret}`);
+const addressOf = (one) => one.email?.to.join(", ") ?? one.telegram?.chat_id ?? one.ntfy?.topic ?? (one[wayOf(one)].url || `secret ${one[wayOf(one)].secret}`);
 
 /** @param {string} name */
 async function test(name) {
@@ -41,6 +41,14 @@ const RECEIVER = {
   clientId: text("email.oauth2.client_id"),
   scope: text("email.oauth2.scope"),
   slack: text("slack.secret"),
+  discord: text("discord.secret"),
+  bot: text("telegram.secret"),
+  chat: text("telegram.chat_id"),
+  topic: text("ntfy.topic"),
+  ntfy: text("ntfy.url"),
+  ntfyLogin: text("ntfy.secret"),
+  monitor: text("heartbeat.secret"),
+  interval: text("heartbeat.interval"),
   webhook: text("webhook.url"),
   webhookLogin: text("webhook.secret"),
   alertmanager: text("alertmanager.url"),
@@ -54,6 +62,10 @@ const fields = (field, way) => html`<div class="pair">
     ${field("tls", "Encryption", { type: "choice", options: [["starttls", "STARTTLS"], ["tls", "TLS"], ["off", "none"]] })} ${field("emailLogin", "Credentials secret", { as: SecretField, hint: "Optional. Its value is user:password, or the OAuth 2 client secret." })}
     ${field("tokenUrl", "OAuth 2 token endpoint", { type: "url", hint: "Only for servers that take no passwords, such as Microsoft 365." })} ${field("clientId", "OAuth 2 client ID")} ${field("scope", "OAuth 2 scope")}`}
   ${way === "slack" && field("slack", "Webhook URL secret", { as: SecretField, required: true, hint: "Its value is the URL of a Slack or Mattermost incoming webhook." })}
+  ${way === "discord" && field("discord", "Webhook URL secret", { as: SecretField, required: true, hint: "Its value is the URL of a channel's webhook." })}
+  ${way === "telegram" && html`${field("bot", "Bot token secret", { as: SecretField, required: true })} ${field("chat", "Chat ID", { required: true, hint: "The chat's number, or @name of a channel." })}`}
+  ${way === "ntfy" && html`${field("topic", "Topic", { required: true })} ${field("ntfy", "Server", { type: "url", hint: "https://ntfy.sh by default." })} ${field("ntfyLogin", "Credentials secret", { as: SecretField, hint: "Optional. An access token, or user:password." })}`}
+  ${way === "heartbeat" && html`${field("monitor", "Monitor URL secret", { as: SecretField, required: true, hint: "The monitor alerts when the cluster stops calling this URL." })} ${field("interval", "Interval", { hint: "1m by default." })}`}
   ${way === "webhook" && html`${field("webhook", "URL", { type: "url", hint: "Leave empty if the secret contains the URL." })} ${field("webhookLogin", "Credentials secret", { as: SecretField, hint: "user:password, a token, or a whole Authorization header." })}`}
   ${way === "alertmanager" && html`${field("alertmanager", "URL", { type: "url", required: true, hint: "Such as http://alertmanager:9093." })} ${field("alertmanagerLogin", "Credentials secret", { as: SecretField, hint: "Optional." })}`}
   ${field("severity", "Alerts", { type: "choice", options: [["info", "all"], ["warning", "warning and critical"], ["critical", "critical only"]] })} ${field("namespaces", "Namespaces", { hint: "Comma-separated. Leave empty for all namespaces." })}
@@ -90,5 +102,5 @@ export function NewReceiver() {
 export function Receivers() {
   const { rows, error } = useRows("/alert-receivers");
   return html`<${Table} label="receivers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name}
-    empty=${html`<${Empty} title="No receivers yet."><p>Add one to be notified of alerts by email, Slack, a webhook or Alertmanager.</p><//>`} />`;
+    empty=${html`<${Empty} title="No receivers yet."><p>Add one to be notified of alerts by email, in a chat, by a webhook or through Alertmanager.</p><//>`} />`;
 }

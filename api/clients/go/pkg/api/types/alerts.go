@@ -20,4 +20,6 @@ type Alert struct {
 	CreatedAt      time.Time  `json:"created_at"`
 	AcknowledgedBy string     `json:"acknowledged_by"`
 	AcknowledgedAt *time.Time `json:"acknowledged_at"`
+	// Title: a few words. Message has the cause and the next step.
+	Title string `json:"title"`
 }

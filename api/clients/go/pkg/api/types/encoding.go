@@ -590,6 +590,54 @@ func (a AlertmanagerTarget) MarshalJSON() ([]byte, error) {
 	return marshal(plain(a), a.rest)
 }
 
+// UnmarshalJSON keeps the fields that DiscordTarget lacks.
+func (d *DiscordTarget) UnmarshalJSON(data []byte) error {
+	type plain DiscordTarget
+	return unmarshal(data, (*plain)(d), &d.rest)
+}
+
+// MarshalJSON adds the fields that DiscordTarget lacks.
+func (d DiscordTarget) MarshalJSON() ([]byte, error) {
+	type plain DiscordTarget
+	return marshal(plain(d), d.rest)
+}
+
+// UnmarshalJSON keeps the fields that TelegramTarget lacks.
+func (t *TelegramTarget) UnmarshalJSON(data []byte) error {
+	type plain TelegramTarget
+	return unmarshal(data, (*plain)(t), &t.rest)
+}
+
+// MarshalJSON adds the fields that TelegramTarget lacks.
+func (t TelegramTarget) MarshalJSON() ([]byte, error) {
+	type plain TelegramTarget
+	return marshal(plain(t), t.rest)
+}
+
+// UnmarshalJSON keeps the fields that NtfyTarget lacks.
+func (n *NtfyTarget) UnmarshalJSON(data []byte) error {
+	type plain NtfyTarget
+	return unmarshal(data, (*plain)(n), &n.rest)
+}
+
+// MarshalJSON adds the fields that NtfyTarget lacks.
+func (n NtfyTarget) MarshalJSON() ([]byte, error) {
+	type plain NtfyTarget
+	return marshal(plain(n), n.rest)
+}
+
+// UnmarshalJSON keeps the fields that HeartbeatTarget lacks.
+func (h *HeartbeatTarget) UnmarshalJSON(data []byte) error {
+	type plain HeartbeatTarget
+	return unmarshal(data, (*plain)(h), &h.rest)
+}
+
+// MarshalJSON adds the fields that HeartbeatTarget lacks.
+func (h HeartbeatTarget) MarshalJSON() ([]byte, error) {
+	type plain HeartbeatTarget
+	return marshal(plain(h), h.rest)
+}
+
 // UnmarshalJSON keeps the fields that Silence lacks.
 func (s *Silence) UnmarshalJSON(data []byte) error {
 	type plain Silence

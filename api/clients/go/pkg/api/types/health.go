@@ -6,8 +6,8 @@ import "time"
 
 // Health is the health of the cluster.
 type Health struct {
-	// Status: degraded while a component is not healthy or a part of a daemon fails; unhealthy without a leader, or if
-	// this node's copy of the state differs from the others.
+	// Status: degraded while a component is not healthy, a part of a daemon fails, or an alert is critical; unhealthy
+	// without a leader, or if this node's copy of the state differs from the others.
 	Status     string               `json:"status"`
 	Components map[string]Component `json:"components"`
 	Alerts     map[string]int       `json:"alerts"`

@@ -2,8 +2,8 @@
 
 package types
 
-// AlertReceiver is answered by GET /alert-receivers. Gets the cluster's alerts, and their ends. Exactly one of the last
-// four fields is set.
+// AlertReceiver is answered by GET /alert-receivers. Gets the cluster's alerts, and their ends. Exactly one of the
+// fields from Webhook on is set.
 type AlertReceiver struct {
 	Name string `json:"name,omitempty"`
 	// MinSeverity: less severe alerts are left out.
@@ -14,6 +14,10 @@ type AlertReceiver struct {
 	Slack        *SlackTarget        `json:"slack,omitempty"`
 	Email        *EmailTarget        `json:"email,omitempty"`
 	Alertmanager *AlertmanagerTarget `json:"alertmanager,omitempty"`
+	Discord      *DiscordTarget      `json:"discord,omitempty"`
+	Telegram     *TelegramTarget     `json:"telegram,omitempty"`
+	Ntfy         *NtfyTarget         `json:"ntfy,omitempty"`
+	Heartbeat    *HeartbeatTarget    `json:"heartbeat,omitempty"`
 
 	rest string // of a newer server
 }
@@ -72,6 +76,48 @@ type AlertmanagerTarget struct {
 	URL string `json:"url"`
 	// Secret: the secret with the login, as for a webhook.
 	Secret any `json:"secret,omitempty"`
+
+	rest string // of a newer server
+}
+
+// DiscordTarget is a webhook of a channel of Discord. Secret: the secret with its URL.
+type DiscordTarget struct {
+	Secret any `json:"secret"`
+
+	rest string // of a newer server
+}
+
+// TelegramTarget is a chat of Telegram, to which a bot writes.
+type TelegramTarget struct {
+	// Secret: the secret with the bot's token.
+	Secret any `json:"secret"`
+	// ChatID: the number of the chat, or @name of a channel.
+	ChatID Quantity `json:"chat_id"`
+	// URL: of the Bot API, for a server of your own.
+	URL string `json:"url,omitempty"`
+
+	rest string // of a newer server
+}
+
+// NtfyTarget is a topic of ntfy.
+type NtfyTarget struct {
+	// Topic: whoever knows the name of an unprotected topic can read it, and viewers see it here.
+	Topic string `json:"topic"`
+	// URL: of the server, without the topic.
+	URL string `json:"url,omitempty"`
+	// Secret: the secret with the login: an access token, or user:password.
+	Secret any `json:"secret,omitempty"`
+
+	rest string // of a newer server
+}
+
+// HeartbeatTarget is a monitor outside, which gets a GET request while the cluster has a leader, and alerts when those
+// stop.
+type HeartbeatTarget struct {
+	// Secret: the secret with the URL.
+	Secret any `json:"secret"`
+	// Interval: between two requests.
+	Interval Quantity `json:"interval,omitempty"`
 
 	rest string // of a newer server
 }

@@ -1,0 +1,59 @@
+"""The short title of each kind of alert, which stands before its cause and its next step."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from consensus.model.alert import Alert, AlertKind
+
+TITLES: Mapping[AlertKind, str] = {
+    AlertKind.MASS_NODE_LOSS: "Many nodes were lost at once",
+    AlertKind.APP_FAILING: "App {subject} is failing",
+    AlertKind.ROLLOUT_FAILED: "Update of {subject} failed",
+    AlertKind.NODE_LOST: "Node {subject} is lost",
+    AlertKind.ENGINE_UNAVAILABLE: "Container engine of {subject} does not answer",
+    AlertKind.DISK_FULL: "Disk of {subject} is full",
+    AlertKind.PORT_CLOSED: "A published port is closed on {subject}",
+    AlertKind.BACKUP_FAILED: "Backup of {resource} failed",
+    AlertKind.OVERLAY_EXHAUSTED: "The overlay has run out of addresses",
+    AlertKind.VULNERABLE_IMAGE: "Vulnerable image in {resource}",
+    AlertKind.PIPELINE_FAILED: "Pipeline {subject} failed",
+    AlertKind.MACHINE_FAILED: "Cloud machine {subject} failed",
+    AlertKind.NODE_POOL: "Node pool {subject} cannot change its size",
+    AlertKind.ADDRESS_STUCK: "Address {subject} cannot move",
+    AlertKind.OVERLAY_EXHAUSTED_IPV6: "The overlay has run out of IPv6 addresses",
+    AlertKind.DOMAINS_CLOSED: "Node {subject} answers no domains",
+    AlertKind.CERTIFICATE_PROBLEM: "Certificate {subject} needs attention",
+    AlertKind.PART_FAILED: "A part of the daemon on {resource} is failing",
+    AlertKind.DATA_LEFT_BEHIND: "App {subject} runs without its earlier data",
+    AlertKind.VOLUME_MISSING: "Data of volume {resource} is missing",
+    AlertKind.COPY_KEPT: "A copy of a volume was kept",
+    AlertKind.NO_ISOLATION: "Node {subject} cannot isolate containers",
+    AlertKind.JOB_FAILED: "Job {subject} failed",
+    AlertKind.REBOOT_FAILED: "A reboot failed",
+    AlertKind.NEW_IMAGE: "App {subject} has a new image",
+    AlertKind.IMAGE_CHECK_FAILED: "Image of {subject} cannot be checked",
+    AlertKind.POLL_FAILED: "Repository of {subject} cannot be read",
+    AlertKind.VOLUME_FULL: "Volume {resource} is running out of space",
+    AlertKind.ADDRESS_UNHELD: "No node holds address {subject}",
+    AlertKind.ADDRESS_CONTESTED: "Several nodes hold address {subject}",
+    AlertKind.COPY_LATE: "Copy of {resource} is late",
+    AlertKind.COPY_MISSING: "Volume {resource} lacks a copy",
+    AlertKind.FAILOVER_WAITS: "Volume {resource} waits for a fail-over",
+    AlertKind.POOL_FAILED: "Storage pool of {resource} failed",
+    AlertKind.RESTORE_FAILED: "Restore of {resource} failed",
+    AlertKind.BACKUP_UNREADABLE: "Backup of {resource} cannot be read",
+    AlertKind.DISK_REVERTED: "Disk of {resource} went back in time",
+    AlertKind.CLOCK_WRONG: "Clock of {resource} is wrong",
+    AlertKind.OWNER_LOST: "Automation of {resource} has stopped",
+}
+"""`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
+_WITHOUT_KIND = "Notice"
+
+
+def make_title(alert: Alert) -> str:
+    """Return a few words such as ``Backup of shop/pgdata failed``."""
+    kind, subject = alert.topic
+    if kind is None:
+        return _WITHOUT_KIND
+    return TITLES[kind].format(subject=subject, resource=alert.resource.partition("/")[2] or subject)
