@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 
 import trio
 
@@ -10,7 +11,9 @@ from consensus.model.network import OverlayMode
 from consensus.model.node import Node, NodeStatus
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from hivemind.cluster.silent_nodes import SilentNodes
 from runtime.network.overlay.plan import gateway
+from runtime.waiting import wait_first
 
 PERIOD_S = 0.5
 _MISSES = 4
@@ -24,11 +27,14 @@ Ping = Callable[[Collection[str], float], Awaitable[Collection[str]]]
 class LostMachines:
     """Pings lost nodes through the overlay. Without it, their containers are out of reach anyway.
 
+    The `silent` nodes count, too: without a quorum, as in a cluster of two, no leader ever declares them lost.
+
     Attributes:
-        off: the ids of the lost nodes that do not answer. It is replaced when it changes.
+        off: the ids of the nodes that do not answer. It is replaced when it changes.
     """
 
-    def __init__(self, fsm: StateMachine, node_id: str, ping: Ping) -> None:
+    def __init__(self, fsm: StateMachine, node_id: str, ping: Ping, silent: SilentNodes) -> None:
+        self._silent = silent
         self._fsm = fsm
         self._node_id = node_id
         self._ping = ping
@@ -58,8 +64,7 @@ class LostMachines:
         """Run until cancelled."""
         while True:
             nodes, began_s = self._fsm.state.nodes, trio.current_time()
-            lost = (node for node in self._list_lost(self._fsm.state) if node.id != self._node_id)
-            addresses = {node.id: gateway(str(node.subnet)) for node in lost}
+            addresses = {node.id: gateway(str(node.subnet)) for node in self._list_doubted(self._fsm.state)}
             answered = await self._ping(list(addresses.values()), PERIOD_S) if addresses else ()
             self._misses = {
                 node_id: 0 if address in answered else self._misses.get(node_id, 0) + 1
@@ -72,9 +77,19 @@ class LostMachines:
                 self._changed = trio.Event()
             if addresses.keys() - off:
                 await trio.sleep_until(began_s + PERIOD_S)
-            else:
-                with trio.move_on_after(_OFF_PERIOD_S if off else float("inf")):
+            elif off:
+                with trio.move_on_after(_OFF_PERIOD_S):
                     await self._fsm.wait_for_change(nodes=nodes)
+            else:
+                await wait_first(partial(self._fsm.wait_for_change, nodes=nodes), self._silent.wait_any)
+                # A silent node outside the overlay is never pinged.
+                await trio.sleep_until(began_s + PERIOD_S)
+
+    def _list_doubted(self, state: State) -> list[Node]:
+        """Return the other nodes of the overlay that are lost or silent."""
+        silent = self._silent.find() if _is_in_overlay(state.nodes.get(self._node_id)) else ()
+        nodes = (*self._list_lost(state), *(node for node in map(state.nodes.get, silent) if node is not None))
+        return [node for node in nodes if node.id != self._node_id and _is_in_overlay(node)]
 
 
 def _is_in_overlay(node: Node | None) -> bool:

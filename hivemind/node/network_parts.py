@@ -62,16 +62,15 @@ class NetworkParts:
         ping_daemon: Callable[[str], Awaitable[object]],
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
-        self._machines = machines = LostMachines(fsm, node_id, ping)
+        silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
+        self._machines = machines = LostMachines(fsm, node_id, ping, silent)
         self._broken_connections = BrokenConnections(fsm, machines, reset_connections)
         self.traffic = traffic = TrafficReplica(
             fsm,
             node_id,
             unreported=unreported,
             heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
-            silent=SilentNodes(
-                fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s
-            ),
+            silent=silent,
             find_serving=machines.find_serving,
             caught_up=caught_up,
             alone_after_s=config.offline_start_after_s,

@@ -7,11 +7,14 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.address import FloatingAddress
+from consensus.model.network import OverlayMode
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from hivemind.cluster.broken_connections import BrokenConnections
 from hivemind.cluster.gossip_meta import GossipMeta, Intent, pack
+from hivemind.cluster.lost_machines import LostMachines
 from hivemind.cluster.silent_nodes import SETTLE_S, SilentNodes
 from hivemind.cluster.traffic_replica import LOOK_S, TrafficReplica, with_observations
 from membership import Member, MemberState
@@ -181,3 +184,36 @@ async def test_without_a_floating_address_only_the_leader_decides(autojump_clock
     feed, gossip, traffic = await start_watching(nursery, floats=False)
     await gossip.tell(MemberState.DEAD)
     assert traffic.state is feed.state
+
+
+async def test_connections_to_a_silent_machine_are_reset_without_a_leader(autojump_clock, nursery) -> None:
+    """Else the entries of failed attempts would lead later connections from the same ports to it, for two minutes."""
+    feed, gossip, _ = await start_watching(nursery)
+    nodes = feed.state.nodes
+    for number, node in enumerate("ab", 1):
+        in_overlay = replace(nodes[node].facts, overlay=OverlayMode.VXLAN)
+        nodes = nodes.set(node, replace(nodes[node], facts=in_overlay, subnet=f"10.0.{number}.0/24"))
+    feed.fsm.state = replace(feed.state, nodes=nodes)
+    answering, reset = {"10.0.2.1"}, set()
+
+    async def ping(addresses, timeout_s):
+        await trio.sleep(timeout_s)
+        return answering & set(addresses)
+
+    async def note_reset(subnets, spared):
+        reset.update(map(str, subnets))
+        return 1
+
+    silent = SilentNodes(feed.fsm, lambda: gossip.members, gossip.changed, restart_grace_s=60)
+    machines = LostMachines(feed.fsm, "a", ping, silent)
+    nursery.start_soon(machines.run)
+    nursery.start_soon(BrokenConnections(feed.fsm, machines, note_reset).run)
+    await gossip.tell(MemberState.DEAD)
+    await trio.sleep(30)
+    assert reset == set(), "only its daemon is away"
+    answering.clear()
+    await trio.sleep(3)
+    assert reset == {"10.0.2.0/24"}
+    await gossip.tell(MemberState.ALIVE)
+    await trio.sleep(4)
+    assert machines.off == set()
