@@ -7,7 +7,7 @@ another address, or ask for client certificates.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
@@ -74,7 +74,14 @@ class StackDeploys:
             advice = advise_adoption(self._fsm.state, pipeline)
             raise StepFailed(f"the stack's owner may not deploy it: {error.message}; {advice}") from error
 
-    async def deploy(self, pipeline: Pipeline, run: PipelineRun, checkout: Path, progress: Progress) -> None:
+    async def deploy(
+        self,
+        pipeline: Pipeline,
+        run: PipelineRun,
+        checkout: Path,
+        progress: Progress,
+        is_superseded: Callable[[], Awaitable[bool]],
+    ) -> None:
         """Return when the files in `checkout` are deployed and all apps are healthy. Raises StepFailed and OSError."""
         config = pipeline.spec.stack_config
         assert config is not None
@@ -101,7 +108,7 @@ class StackDeploys:
                     token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
                 )
                 progress.hide([order.token])
-                give_way = partial(self._give_way, run, progress)
+                give_way = partial(self._give_way, run, progress, is_superseded)
                 code, reason, paths = await run_order(COMMAND, order, listener, self._to_api, progress, give_way)
             if {*paths} != {*pipeline.read_paths} and self._fsm.state.feature_level >= OBSERVED_SYNC:
                 await progress.watch(paths, is_whole=code == 0)
@@ -112,11 +119,20 @@ class StackDeploys:
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
 
-    async def _give_way(self, run: PipelineRun, progress: Progress) -> None:
-        """End the run, which only waits, when a newer one is to deploy. That may be the revert of a broken push."""
-        index = self._fsm.watch.index
-        while not (newer := _find_newer_run(self._fsm.state, run)):
-            index = await self._fsm.watch.wait_past(index)
+    async def _give_way(
+        self, run: PipelineRun, progress: Progress, is_superseded: Callable[[], Awaitable[bool]]
+    ) -> None:
+        """End the run, which only waits, when a newer one is to deploy. That may be the revert of a broken push.
+
+        A webhook may arrive after the run has cloned its commit. Such a push brings nothing new, and does not end it.
+        """
+        index, newer = self._fsm.watch.index, run
+        while True:
+            while (found := _find_newer_run(self._fsm.state, newer)) is None:
+                index = await self._fsm.watch.wait_past(index)
+            newer = found
+            if newer.reason != "push" or newer.commit is not None or await is_superseded():
+                break
         try:
             await progress.give_way(newer)
         except StepFailed as refusal:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Protocol
 
@@ -17,7 +18,15 @@ class StackDeployer(Protocol):
 
     def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None: ...
 
-    async def deploy(self, pipeline: Pipeline, run: PipelineRun, checkout: Path, progress: Progress) -> None: ...
+    async def deploy(
+        self,
+        pipeline: Pipeline,
+        run: PipelineRun,
+        checkout: Path,
+        progress: Progress,
+        is_superseded: Callable[[], Awaitable[bool]],
+    ) -> None:
+        """Deploy `checkout`. `is_superseded` returns whether the repository has a newer commit."""
 
 
 async def deploy(pipeline: Pipeline, run: PipelineRun, image: BuiltImage, tools: Tools, progress: Progress) -> None:

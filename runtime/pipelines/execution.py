@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import tarfile
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -87,7 +88,7 @@ class Execution:
             commit = await self._clone()
             if self._spec.commands:
                 await self._commands(self._tools.workspaces, commit)
-            await (self._image(commit) if self._spec.stack_config is None else self._deploy_stack())
+            await (self._image(commit) if self._spec.stack_config is None else self._deploy_stack(commit))
         except (EngineError, OSError, tarfile.TarError, workspace.ContextInvalid, CheckoutFailed) as error:
             raise StepFailed(f"{self._progress.step}: {error}") from error
 
@@ -139,14 +140,26 @@ class Execution:
         of_branch = "" if commit.tag else self._spec.branch
         return {"COMMIT": commit.hash, "BRANCH": of_branch, "TAG": commit.tag}
 
-    async def _deploy_stack(self) -> None:
+    async def _deploy_stack(self, commit: Commit) -> None:
         """Deploy the files of the commit, or those that the steps have left."""
         checkout = self._folder / "source"
         if self._spec.commands:
             checkout = await trio.to_thread.run_sync(workspace.unpack, self._files, self._folder / "result")
         # It differs between clones of one commit, so each run would build the images again and replace their replicas.
         await trio.to_thread.run_sync(lambda: shutil.rmtree(checkout / ".git", ignore_errors=True))
-        await self._stacks.deploy(self._pipeline, self._run, checkout, self._progress)
+        is_superseded = partial(self._is_superseded, commit)
+        await self._stacks.deploy(self._pipeline, self._run, checkout, self._progress, is_superseded)
+
+    async def _is_superseded(self, commit: Commit) -> bool:
+        """Return whether the repository was seen to have another commit to deploy."""
+        try:
+            newest = await repository_of(self._pipeline, self._tools).newest(self._spec, self._folder)
+        except (CheckoutFailed, OSError) as error:
+            await self._progress.line(f"this run goes on, because the repository cannot be read now: {error}")
+            return False
+        if newest.hash == commit.hash:
+            await self._progress.line("this run goes on, because the last push brings no new commit")
+        return newest.hash != commit.hash
 
     async def _image(self, commit: Commit) -> None:
         """Build an image from the files, if they have a Dockerfile, and deploy it."""

@@ -249,3 +249,36 @@ def test_files_of_sops_are_decrypted_and_missing_files_do_not_pass_in_silence(si
     manifest = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {a: b}}"
     run = site.push("vault", {"vault/compose.yaml": None, "vault/map.yaml": manifest})
     assert (run["status"], "--type" in run["message"], site.list_apps("vault")) == ("failed", True, ["web"]), run
+
+
+def test_a_late_webhook_of_its_own_commit_does_not_end_a_run_but_a_newer_commit_does(site):
+    site.follow("late")
+    hook = site.ask("POST", "/cicd/pipelines/late/webhook")
+    compose = f"""
+services:
+  web:
+    image: {BUSYBOX_IMAGE}
+    command: [sh, -c, "{_SLEEP}"]
+    healthcheck: {{test: [CMD, "CHECK"], interval: 1s, start_period: 10m}}
+"""
+
+    def deliver(commit):
+        commits = [{"id": commit, "modified": ["late/compose.yaml"]}]
+        body = json.dumps({"ref": "refs/heads/main", "before": "1" * 40, "after": commit, "commits": commits})
+        headers = {"X-Gitlab-Token": hook["secret"], "X-Gitlab-Event": "Push Hook", "Content-Type": "application/json"}
+        return site.client.post(hook["path"], content=body, headers=headers).json()["data"]["run_id"]
+
+    def read_run(run_id, part=""):
+        return site.ask("GET", f"/cicd/pipelines/late/runs/{run_id}{part}")
+
+    broken = site.git.push("Broken", {"late/compose.yaml": compose.replace("CHECK", "false")})
+    first = site.ask("POST", "/cicd/pipelines/late/trigger")["run_id"]
+    wait_until(lambda: read_run(first)["step"] == "deploy", 180.0, "the clone")
+    deliver(broken)
+    wait_until(lambda: "brings no new commit" in str(read_run(first, "/log")), 180.0, lambda: str(read_run(first)))
+    last = deliver(site.git.push("Mended", {"late/compose.yaml": compose.replace("CHECK", "true")}))
+    wait_until(lambda: read_run(last)["end_time"], 180.0, lambda: str(read_run(last, "/log")), poll_s=0.5)
+    assert (read_run(first)["message"], read_run(last)["status"]) == (
+        "it only waited, and gave way to run 3",
+        "success",
+    )
