@@ -1,9 +1,11 @@
-"""Domains: list, get. They have no table, because they follow from the routes of apps."""
+"""Domains: list, get, and their pages. They have no table, because they follow from the routes of apps."""
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 from api.dispatch.call import Call
-from api.http.errors import NotFound
+from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import NAMESPACE
 from api.http.responses import Response
 from api.resources.listing import Listing
@@ -11,6 +13,8 @@ from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.views.domain import DomainDetail, DomainItem, Routed, domain_detail, domain_item, list_domain_names
+from consensus.commands import SetDomainPage
+from consensus.model.domain_page import MAX_PAGE_BYTES
 from consensus.model.http_route import ascii_domain
 from consensus.queries.domains import get_api_domain
 from consensus.rights.access import Access
@@ -61,8 +65,46 @@ async def get_domain(call: Call) -> Response:
     return Response(_detail(context, domain))
 
 
+class PageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What to change. Null leaves a field as it is.
+
+    Attributes:
+        maintenance: whether all requests get the page with the status 503, although replicas may run.
+        page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+    """
+
+    maintenance: bool | None = None
+    page: str | None = None
+
+
+async def update_domain(call: Call) -> Response:
+    """Begin or end the maintenance of a domain, or set its page, for all of its apps that you may see."""
+    domain, body = ascii_domain(call.path["domain"]), await call.decode_body(PageBody)
+    routed = call.read_context.domains.get(domain, ())
+    apps = {app.name: app for app, _ in routed}
+    if not apps:
+        raise NotFound(f"there is no domain {domain!r}: no app that you may see has a route for it")
+    for app in apps.values():
+        call.require(app.spec.namespace)
+    if (size := len((body.page or "").encode())) > MAX_PAGE_BYTES:
+        raise InvalidRequest(f"page: expected at most {MAX_PAGE_BYTES} bytes, got {size}: link to large images")
+    await call.propose(SetDomainPage(domain, tuple(apps), body.page, body.maintenance))
+    context = call.read_context
+    return Response(domain_detail(context.state, domain, context.domains.get(domain, routed), context.now_s))
+
+
 ROUTES = (
     Route(method="GET", path="/domains", access=Access.SELF, handler=list_domains, listing=DOMAIN.listing),
     Route(method="GET", path="/domains/{domain}", access=Access.SELF, handler=get_domain, answer=DomainDetail),
+    Route(
+        method="PATCH",
+        path="/domains/{domain}",
+        access=Access.OPERATE,
+        permission="apps:update",
+        handler=update_domain,
+        body=PageBody,
+        sifted=True,
+        answer=DomainDetail,
+    ),
 )
 NOUNS = (DOMAIN,)

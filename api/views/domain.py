@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from typing import Literal
 
@@ -11,13 +11,16 @@ from msgspec import Struct
 
 from api.views.certificate import certificate_item
 from api.views.on_demand import OnDemand
+from consensus.log.features import OBSERVED_DOMAINS
 from consensus.model.app import App
+from consensus.model.domain_health import Trouble
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.findings import ABOUT_PORTS
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.setting import section_of
 from consensus.queries.certificates import CertificateChoice, make_choice
+from consensus.queries.domain_health import describe_trouble, list_troubles
 from consensus.queries.domains import find_domain_problem, get_api_domain
 from consensus.rights.reach import Reach
 from consensus.store import lookups
@@ -25,6 +28,9 @@ from consensus.store.state import State
 
 Routed = Sequence[tuple[App, HttpRoute]]
 """The routes of a domain. Only the domain of the dashboard and the API has none."""
+DomainStatus = Literal["online", "degraded", "offline", "maintenance", "unknown"]
+_UNSEEN = "it was not seen to answer yet"
+_MAINTENANCE = "the domain is in maintenance"
 
 
 class DomainCertificate(Struct, frozen=True, kw_only=True):
@@ -50,7 +56,10 @@ class DomainItem(Struct, frozen=True, kw_only=True):
         url: the shortest address that the domain answers.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        answering_nodes: how many nodes answer it, of `nodes`; 0 while none of its apps has a replica that serves.
+        status: ``online`` if nodes were seen to answer it, and nothing is wrong; ``degraded`` if a node cannot, or some
+            responses fail or are slow; ``offline`` if no node answers it; ``maintenance``; ``unknown`` until the first
+            response.
+        answering_nodes: how many nodes were seen to answer it, of `nodes`.
         message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
             well.
     """
@@ -63,6 +72,7 @@ class DomainItem(Struct, frozen=True, kw_only=True):
     answering_nodes: int
     nodes: int
     message: str
+    status: DomainStatus = "unknown"
 
 
 class DomainRoute(Struct, frozen=True, kw_only=True):
@@ -91,10 +101,16 @@ class DomainNode(Struct, frozen=True, kw_only=True):
 
 
 class DomainDetail(DomainItem, frozen=True, kw_only=True):
-    """A domain with its routes and all nodes."""
+    """A domain with its routes and all nodes.
+
+    Attributes:
+        page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+    """
 
     routes: list[DomainRoute]
     by_node: list[DomainNode]
+    maintenance: bool = False
+    page: str = ""
 
 
 def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
@@ -132,17 +148,20 @@ def list_domain_names(state: State, reach: Reach, namespace: str | None) -> list
 
 def domain_item(state: State, domain: str, routed: Routed, now_s: float) -> DomainItem:
     certificate = _certificate(state, make_choice(state, domain, (route for _, route in routed)), domain, routed, now_s)
-    nodes = list(_nodes(state, domain))
-    is_served = not _find_silence(state, routed)
+    nodes = list(_nodes(state, domain, routed))
+    problems = list(_problems(state, domain, certificate, routed))
     return DomainItem(
         name=domain,
         namespace=routed[0][0].spec.namespace if routed else DEFAULT,
-        url=min((_url(state, route) for _, route in routed), key=len, default=_url(state, HttpRoute(domain=domain))),
+        url=min(
+            (make_url(state, route) for _, route in routed), key=len, default=make_url(state, HttpRoute(domain=domain))
+        ),
         apps=list(dict.fromkeys(short(app.name) for app, _ in routed)),
         certificate=certificate,
-        answering_nodes=sum(each.answers for each in nodes) if is_served else 0,
+        answering_nodes=sum(each.answers for each in nodes),
         nodes=len(nodes),
-        message=next(_problems(state, nodes, certificate, routed), ""),
+        message=problems[0] if problems else _describe_remark(certificate),
+        status=_decide_status(nodes, problems),
     )
 
 
@@ -152,7 +171,7 @@ def domain_detail(state: State, domain: str, routed: Routed, now_s: float) -> Do
         **{name: getattr(item, name) for name in DomainItem.__struct_fields__},
         routes=[
             DomainRoute(
-                url=_url(state, route),
+                url=make_url(state, route),
                 app=short(app.name),
                 namespace=app.spec.namespace,
                 serving_replicas=None if route.redirect else _serving(state, app, route),
@@ -160,12 +179,14 @@ def domain_detail(state: State, domain: str, routed: Routed, now_s: float) -> Do
             )
             for app, route in sorted(routed, key=lambda each: each[1].path)
         ],
-        by_node=list(_nodes(state, domain, _find_silence(state, routed))),
+        by_node=list(_nodes(state, domain, routed)),
+        maintenance=any(app.is_in_maintenance(domain) for app, _ in routed),
+        page=next((app.pages[domain].html for app, _ in routed if domain in app.pages), ""),
     )
 
 
-def _url(state: State, route: HttpRoute) -> str:
-    """With the port, if the cluster has another one than clients expect."""
+def make_url(state: State, route: HttpRoute) -> str:
+    """Return the address of a route: with the port, if the cluster has another one than clients expect."""
     settings = section_of(state.settings, DomainSettings)
     scheme, port, usual = ("http", settings.http_port, 80) if route.tls == OFF else ("https", settings.https_port, 443)
     return f"{scheme}://{route.domain}{'' if port == usual else f':{port}'}{route.path}"
@@ -193,10 +214,33 @@ def _find_silence(state: State, routed: Routed) -> str:
     return reasons[0] if reasons and len(reasons) == sum(route.redirect is None for _, route in routed) else ""
 
 
-def _nodes(state: State, domain: str, silence: str = "") -> Iterator[DomainNode]:
+def _list_troubles(state: State, domain: str, routed: Routed) -> list[Trouble]:
+    apps = {app.name for app, _ in routed}
+    return [each for each in list_troubles(state, domain) if each.is_lasting and each.app in apps]
+
+
+def _is_in_maintenance(domain: str, routed: Routed) -> bool:
+    return bool(routed) and all(app.is_in_maintenance(domain) for app, _ in routed)
+
+
+def _nodes(state: State, domain: str, routed: Routed) -> Iterator[DomainNode]:
+    silence = _MAINTENANCE if _is_in_maintenance(domain, routed) else _find_silence(state, routed)
+    row, troubles = state.domain_health.get(domain), _list_troubles(state, domain, routed)
+    # Nodes of earlier versions observe nothing.
+    seen = set(state.nodes if state.feature_level < OBSERVED_DOMAINS else row.answering if row else ())
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         reason = find_domain_problem(state, node, domain) or silence
+        if not reason and node.id not in seen:
+            reason = next((each.reason for each in troubles if each.node_id == node.id), _UNSEEN)
         yield DomainNode(node_id=node.id, address=node.facts.address, answers=not reason, reason=reason)
+
+
+def _decide_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> DomainStatus:
+    if problems[:1] == [_MAINTENANCE]:
+        return "maintenance"
+    if any(each.answers for each in nodes):
+        return "degraded" if problems else "online"
+    return "offline" if problems else "unknown"
 
 
 def _certificate(
@@ -216,13 +260,21 @@ def _certificate(
     return DomainCertificate(name=None, status="pending", reason="it is being obtained", expires_at=None)
 
 
-def _problems(
-    state: State, nodes: Iterable[DomainNode], certificate: DomainCertificate | None, routed: Routed
-) -> Iterator[str]:
-    yield from (f"node {each.node_id}: {each.reason}" for each in nodes if not each.answers)
-    if certificate is not None and certificate.reason:
-        yield f"certificate: {certificate.reason}"
+def _describe_remark(certificate: DomainCertificate | None) -> str:
+    return f"certificate: {certificate.reason}" if certificate is not None and certificate.reason else ""
+
+
+def _problems(state: State, domain: str, certificate: DomainCertificate | None, routed: Routed) -> Iterator[str]:
+    """Yield what is known to keep clients from an answer, the likeliest cause first."""
+    if any(app.is_in_maintenance(domain) for app, _ in routed):
+        yield _MAINTENANCE
+    for node in sorted(state.nodes.values(), key=lambda node: node.id):
+        if reason := find_domain_problem(state, node, domain):
+            yield f"node {node.id}: {reason}"
+    if certificate is not None and certificate.status != "valid":
+        yield f"certificate: {certificate.reason or 'it has expired'}"
     yield from _list_silent_apps(state, routed)
+    yield from (describe_trouble(domain, each) for each in _list_troubles(state, domain, routed))
     for _, route in routed:
         if route.login_groups and not any(name in state.groups for name in route.login_groups):
             yield f"nobody can log in at {route.path}: there is no group {' or '.join(route.login_groups)}"

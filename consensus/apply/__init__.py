@@ -20,6 +20,7 @@ cluster_image.py   images that the cluster itself holds
 config_file.py     config files; secret.py: secrets; versions.py: their versions
 data_pins.py       the versions of secrets and configs that a revision uses
 deployment.py      deployments; rollout.py: what they do to the app; hook.py: their hooks
+domain.py          the observations of domains, and their pages
 encryption.py      encryption of the overlay
 global_app.py      apps with a replica on each node
 http_route.py      domains and paths of apps
@@ -77,6 +78,7 @@ from consensus.apply import (
     config_file,
     copy_record,
     deployment,
+    domain,
     encryption,
     global_app,
     image_scan,
@@ -310,6 +312,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportPoll: pipeline.report_poll,
     commands.WatchStackFiles: pipeline.watch_files,
     commands.SetOwnership: pipeline.set_ownership,
+    commands.ReportDomains: domain.report,
+    commands.SetDomainPage: domain.set_page,
     commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,

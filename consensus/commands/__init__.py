@@ -40,6 +40,7 @@ tenant.py          tenants
 second_factor.py   the second factors of users
 user.py            users and their credentials
 volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
+domain.py          the observations of domains, and their pages
 """
 
 # AnyCommand lists what this package exports, so there is no `__all__`.
@@ -121,6 +122,7 @@ from consensus.commands.deployment import (
     PromoteDeployment,
     RollbackDeployment,
 )
+from consensus.commands.domain import ReportDomains, SetDomainPage
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.job import (
@@ -471,6 +473,8 @@ AnyCommand = (
     | WatchStackFiles
     | SetStackCheckpoint
     | SetOwnership
+    | ReportDomains
+    | SetDomainPage
     | StepCaRotation
     | RecordPullRequest
     | EndPreview

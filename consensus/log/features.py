@@ -58,6 +58,7 @@ from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRota
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
+from consensus.commands.domain import ReportDomains, SetDomainPage
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.join_token import UseJoinToken
@@ -270,6 +271,8 @@ SECRET_REFERENCES = 5
 """From this level on, nodes expand the references to secret values in commands, variables, labels and checks."""
 OWNERS = 5
 """From this level on, whatever acts without a request has an owner, and stops when that person lacks the rights."""
+OBSERVED_DOMAINS = 5
+"""From this level on, nodes report the responses of domains, and know their pages, compression and HSTS."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -395,6 +398,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
     SetOwnership: OWNERS,
+    ReportDomains: OBSERVED_DOMAINS,
+    SetDomainPage: OBSERVED_DOMAINS,
     StepCaRotation: 5,
     EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,
@@ -455,6 +460,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Port, "service_port"): 3,
     (Port, "host_address"): 3,
     (HttpRoute, "login"): ROUTE_LOGINS,
+    (HttpRoute, "compress"): OBSERVED_DOMAINS,
+    (HttpRoute, "hsts"): OBSERVED_DOMAINS,
+    (HttpRoute, "probe"): OBSERVED_DOMAINS,
     (Port, "mode"): PUBLISH_MODES,
     (ServicePort, "mode"): PUBLISH_MODES,
     (Network, "service_range"): 3,
@@ -580,6 +588,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.CLOCK_WRONG: COMPARED_AGES,
     AlertKind.POLL_FAILED: OBSERVED_SYNC,
     AlertKind.OWNER_LOST: OWNERS,
+    AlertKind.SITE_FAILING: OBSERVED_DOMAINS,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

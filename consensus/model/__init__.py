@@ -69,4 +69,5 @@ audit.py             the audit log; origin.py: the user's request that led to a 
 alert.py             alerts; alert_receiver.py: who hears of them
 alert_titles.py      the short title of each kind of alert
 event.py             events
+domain_health.py     what nodes have observed of domains; domain_page.py: what visitors see in place of an app
 """

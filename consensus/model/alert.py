@@ -60,6 +60,7 @@ class AlertKind(enum.StrEnum):
     DISK_REVERTED = "disk-reverted"
     CLOCK_WRONG = "clock-wrong"
     OWNER_LOST = "owner-lost"
+    SITE_FAILING = "site-failing"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

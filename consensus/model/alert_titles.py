@@ -46,6 +46,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.DISK_REVERTED: "Disk of {resource} went back in time",
     AlertKind.CLOCK_WRONG: "Clock of {resource} is wrong",
     AlertKind.OWNER_LOST: "Automation of {resource} has stopped",
+    AlertKind.SITE_FAILING: "Site of {subject} is failing",
 }
 """`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
 _WITHOUT_KIND = "Notice"

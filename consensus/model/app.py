@@ -6,6 +6,7 @@ from msgspec import Struct, field
 
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.autoscale import Autoscaled
+from consensus.model.domain_page import DomainPage
 
 
 class Revision(Struct, frozen=True):
@@ -60,6 +61,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         followed: the versions of the apps after which this one restarts, when its replicas last started.
         confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
             that trust its namespace.
+        pages: by domain. They are not in the spec, so that a deploy does not end a maintenance.
     """
 
     spec: AppSpec
@@ -77,6 +79,10 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     data_versions: dict[str, int] = field(default_factory=dict)
     followed: dict[str, str] = field(default_factory=dict)
     confined: bool = False
+    pages: dict[str, DomainPage] = field(default_factory=dict)
+
+    def is_in_maintenance(self, domain: str) -> bool:
+        return domain in self.pages and self.pages[domain].maintenance
 
     @property
     def name(self) -> str:

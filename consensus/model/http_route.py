@@ -34,7 +34,7 @@ _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
 _SHORT_FORM = re.compile(r"(?:(https?)://)?([^/=:\s]+)(/[^\s]*?)?(?:=([a-z0-9-]+))?")
 _STATUSES = (301, 302, 303, 307, 308)
-_OF_REPLICAS = ("port", "scheme", "strip_path", "timeout", "max_body", "sticky")
+_OF_REPLICAS = ("port", "scheme", "strip_path", "timeout", "max_body", "sticky", "compress")
 
 
 class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -80,6 +80,10 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         max_body: the size of the largest request, such as ``10M``; by default there is no limit.
         sticky: a cookie keeps each client at the same replica.
         login: clients must log in first. Replicas get the user's name in the header ``Remote-User``.
+        compress: compress text with gzip, for clients that accept it, unless the replica has done so.
+        hsts: how long browsers use only HTTPS for the domain after a visit, such as ``180d``. ``0s`` takes that back.
+        probe: the path that each node requests now and then to see whether the route works, by default `path`. ``off``
+            leaves only the requests of visitors.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -97,6 +101,9 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     max_body: Memory | None = None
     sticky: bool = False
     login: RouteLogin | None = None
+    compress: bool = False
+    hsts: Duration | None = None
+    probe: Annotated[str, Meta(max_length=1024)] = ""
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
@@ -158,6 +165,11 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
             yield from self._redirect_problems(self.redirection)
+        if self.hsts is not None:
+            yield from unreadable("hsts", duration_s, self.hsts)
+        if self.probe not in ("", OFF) and not (_PATH.fullmatch(self.probe) and self.has(self.probe)):
+            example = self.path if self.exact else f"{self.path.rstrip('/')}/health"
+            yield "probe", f"expected off, or a path of this route such as {example}, got {self.probe!r}"
         if self.login is not None:
             yield from ((f"login.{name}", text) for name, text in self.login.problems())
         if self.login_groups and (self.tls == OFF or self.keep_http):

@@ -33,6 +33,13 @@ class ComingPorts(Struct, frozen=True, kw_only=True, omit_defaults=True):
     published: list[int] = field(default_factory=list)
 
 
+class FailedDeploy(Struct, frozen=True, kw_only=True):
+    """A deploy that was taken back. `names` are the bare ones of the apps and jobs that failed."""
+
+    names: list[str]
+    began_at_s: float
+
+
 class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The way back from the last deploy of a stack. It ends with the stack's last app.
 
@@ -44,6 +51,7 @@ class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         earlier: `before` of the deploy before, which counts again when this deploy has failed and was taken back.
         coming_ports: by bare name, for the apps that take over a domain or a port once they are healthy. Their replicas
             must listen there before.
+        failure: the later deploy that has failed, until the next one.
     """
 
     stack: str
@@ -53,3 +61,9 @@ class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     before: ReplacedObjects
     earlier: ReplacedObjects | None = None
     coming_ports: dict[str, ComingPorts] = field(default_factory=dict)
+    failure: FailedDeploy | None = None
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether it only remembers a failure, and has no deploy to take back."""
+        return self.before == ReplacedObjects()

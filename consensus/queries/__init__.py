@@ -43,4 +43,6 @@ copy_records.py     questions about the copies of volumes' data, and the words f
 volume_groups.py    which volumes are mounted together, and how many copies they are to have
 volume_moves.py     what a node that is drained, removed or deleted still has of volumes with copies
 writers.py          which tasks may write to a volume at the same time
+domain_health.py    which domains fail, and since which deployment
+protection.py       whether copies or backups protect the data of apps
 """

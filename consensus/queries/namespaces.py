@@ -75,6 +75,9 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
         case commands.SetOwnership():
             table = OWNED_TABLES[command.row.kind]
             yield from _list_key_namespaces(state, table, command.row.key) if table in NAMED_TABLES else [None]
+        case commands.SetDomainPage():
+            for name in command.apps:
+                yield from _list_key_namespaces(state, "apps", name)
         case commands.ForgetRuns():
             for run_id in command.run_ids:
                 yield from _list_key_namespaces(state, "runs", run_id)

@@ -198,6 +198,7 @@ UNSEALED_VOLUMES: Lookup[str] = _declare(
     "volumes", "open options", lambda _, row: (True,) if row.mount_options and not row.mount_options_sealed else ()
 )
 """The volumes whose mount options may have a password in clear text, by True."""
+VOLUMES_BY_NODE: Lookup[str] = _declare("volumes", "node", lambda _, row: filter(None, (row.node_id,)))
 VOLUMES_BY_SOURCE: Lookup[str] = _declare("volumes", "source", lambda _, row: filter(None, (row.cloned_from,)))
 VOLUMES_BY_STEM: Lookup[str] = _declare(
     "volumes",
@@ -252,6 +253,13 @@ API_KEYS_BY_CREATOR: Lookup[str] = _declare("api_keys", "creator", lambda _, row
 TENANTS_BY_USER: Lookup[str] = _declare("tenants", "user", lambda _, row: (row.owner_id, *row.members))
 """By their owners and members."""
 TENANTS_BY_PAYER: Lookup[str] = _declare("tenants", "payer", lambda _, row: filter(None, (row.payer,)))
+TROUBLED_DOMAINS: Lookup[str] = _declare(
+    "domain_health", "app", lambda _, row: tuple({each.app for each in row.troubles if each.is_lasting})
+)
+"""By the apps whose routes have a lasting trouble."""
+DOMAINS_BY_BLAMED_DEPLOYMENT: Lookup[str] = _declare(
+    "domain_health", "deployment", lambda _, row: tuple({name for each in row.troubles for name in each.deployments})
+)
 ALERTS_BY_KIND: Lookup[str] = _declare("alerts", "kind", lambda _, row: row.topic[:1])
 ALERTS_BY_SEVERITY: Lookup[str] = _declare("alerts", "severity", lambda _, row: (row.severity,))
 

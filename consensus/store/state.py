@@ -30,6 +30,7 @@ from consensus.model.cluster_image import ClusterImage, ImageVersion, found_vers
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.deployment import Deployment, shares
+from consensus.model.domain_health import DomainHealth
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan
 from consensus.model.image_update import ImageCheck
@@ -206,6 +207,7 @@ class State(Struct, frozen=True, kw_only=True):
     upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
     last_deploys: Annotated[Map[str, StackCheckpoint], Table(key="stack", level=5)] = Map()
     ownerships: Annotated[Map[str, Ownership], Table(key="id", level=5)] = Map()
+    domain_health: Annotated[Map[str, DomainHealth], Table(key="domain", level=5)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -126,7 +126,7 @@ class ContainerParts:
             lambda: self.agent.running,
             folder=config.data_dir,
             local=core.engine_is_local,
-            requests=proxy.figures.read,
+            requests=partial(proxy.figures.read, max_age_s=0.5),
         )
         core.nodes.serve(READ_USAGE, self.usage.read)
         self.local = NodeContainers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)

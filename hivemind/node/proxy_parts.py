@@ -18,6 +18,8 @@ from runtime.node.conditions import NodeConditions
 from runtime.proxy.access_log import READ_REQUESTS, AccessLog
 from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
+from runtime.proxy.observer import DomainObserver
+from runtime.proxy.prober import Prober
 from runtime.supervision.supervisor import Part
 
 
@@ -58,6 +60,8 @@ class ProxyParts:
             caught_up=caught_up,
         )
 
+        prober = Prober("127.0.0.1" if config.bind in ("0.0.0.0", "::") else config.bind)
+        self._observer = DomainObserver(node_id, core.fsm, core.proposer, self.driver, prober, caught_up)
         self._log = AccessLog(requests)
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
         self.figures = self.driver.figures
@@ -68,7 +72,11 @@ class ProxyParts:
         return port in self.driver.open_ports
 
     def list_parts(self) -> list[Part]:
-        return [Part("proxy", self.driver.run), Part("access-log", self._log.run)]
+        return [
+            Part("proxy", self.driver.run),
+            Part("access-log", self._log.run),
+            Part("domain-observer", self._observer.run),
+        ]
 
     async def remove(self) -> None:
         """For a node that is no longer in the cluster."""

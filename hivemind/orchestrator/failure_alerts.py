@@ -7,6 +7,7 @@ and gives their reasons.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
@@ -17,6 +18,7 @@ from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
 from consensus.queries.copy_records import is_away, list_full_volumes
+from consensus.queries.domain_health import describe_trouble, list_lasting_troubles, list_likely_causes
 from consensus.queries.drain import omit_waiting_successors
 from consensus.queries.volume_groups import list_unwatched_copies
 from consensus.store import lookups
@@ -25,7 +27,7 @@ from hivemind.orchestrator import job_alerts
 from hivemind.orchestrator.alerts import Problem, match_alert, match_alerts
 from runtime.supervision.containment import collect
 
-_OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND)
+_OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND, AlertKind.SITE_FAILING)
 _OF_CONDITIONS = {
     ConditionKind.ENGINE_UNAVAILABLE: AlertKind.ENGINE_UNAVAILABLE,
     ConditionKind.DISK_FULL: AlertKind.DISK_FULL,
@@ -62,12 +64,21 @@ def plan(
             failing = _raised_problem(state, AlertKind.APP_FAILING, name)
         failed_rollout = None if app is None else _rollout_problem(state, app)
         yield from match_alert(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
+        # An app without a working replica has its alert already.
+        is_down = failing is not None and failing.severity is Severity.CRITICAL
+        site = None if app is None or is_down else _site_problem(state, app)
+        yield from match_alert(state, AlertKind.SITE_FAILING, name, site, wall_s, refresh=refresh)
         yield from match_alert(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
         yield from match_alert(
             state, AlertKind.DATA_LEFT_BEHIND, name, _data_problem(state, name), wall_s, refresh=refresh
         )
 
-    commands = collect("app", sorted({*apps, *(apps_with_alerts(state) if recheck else ())}), plan_app)
+    unalerted = (
+        app
+        for app in state.list_terms(lookups.TROUBLED_DOMAINS)
+        if AlertKind.SITE_FAILING.id_of(app) not in state.alerts
+    )
+    commands = collect("app", sorted({*apps, *unalerted, *(apps_with_alerts(state) if recheck else ())}), plan_app)
     commands += match_alerts(state, _OF_NODES, dict(_node_problems(state)), wall_s, refresh=refresh)
     # Each node resolves the alerts about its own parts, unless it is gone.
     for node_id, part in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)):
@@ -98,7 +109,7 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
         if node.status is NodeStatus.LOST:
             message = (
                 f"node {node.id} is lost: {node.status_message}; check the machine and its network,"
-                f" or if it is gone for good, remove it with `hivemind node rm {node.id} --force`"
+                f" or only if it is gone for good, remove it with `hivemind node rm {node.id} --force`"
             )
             yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
         if node.holds_tasks:
@@ -126,6 +137,23 @@ def _app_problem(state: State, app: App) -> Problem | None:
         f"app/{app.name}",
         f"{len(failing)} of {len(tasks)} replicas of {app.name} fail: {'; '.join(reasons[:_REASONS])}",
     )
+
+
+def _site_problem(state: State, app: App) -> Problem | None:
+    """The first lasting trouble of the app's routes. A broken preview is a matter for the author of its request."""
+    found = list(list_lasting_troubles(state, app.name))
+    if not found:
+        return None
+    others = len({domain for domain, _ in found}) - 1
+    argument = in_command(app.name, app.spec.namespace)
+    requests = f"hivemind app requests {argument}" + ("" if found[0][1].is_slow else " --status 5xx")
+    causes = "".join(f"; {cause}" for cause in islice(list_likely_causes(state, app), _REASONS))
+    message = (
+        f"{describe_trouble(*found[0])}{f', and {others} more of its domains' if others else ''}{causes};"
+        f" see the requests with `{requests}`, and the app's last lines with `hivemind logs {argument} --tail 20`"
+    )
+    is_preview = app.spec.namespace in state.previews
+    return Problem(Severity.WARNING if is_preview else Severity.CRITICAL, f"app/{app.name}", message)
 
 
 def _fails(task: Task) -> bool:

@@ -65,7 +65,7 @@ def _status_after_ready(node: Node, observed: Evidence, config: OrchestratorConf
     if _announced_leave(node, observed):
         return NodeStatus.LEFT, "left"
     if (view is None or view.state is not MemberState.ALIVE) and _silent(observed, config):
-        return NodeStatus.LOST, f"it has not responded for {config.lost_after_s:g} s"
+        return NodeStatus.LOST, "it has stopped responding"
     return None
 
 

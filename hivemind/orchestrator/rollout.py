@@ -8,11 +8,18 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from consensus.apply.rollout import is_only_watched
 from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
 from consensus.log.features import MEASURED_STATES
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
+from consensus.queries.domain_health import (
+    describe_trouble,
+    find_project,
+    list_blaming_troubles,
+    map_running_deployments,
+)
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
 from consensus.queries.progress import (
     CLOCK_SKEW_S,
@@ -119,6 +126,8 @@ def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_
     The watch follows the promotion, so that new ports and routes do not wait for it. A replica that fails meanwhile
     fails the deployment like any other.
     """
+    if (watch_s or deployment.strategy.has_own_monitor) and (decision := _judge_responses(state, app, deployment)):
+        return decision
     # Below this level, the watch would make the cluster refuse further deployments.
     if state.feature_level < MEASURED_STATES or deployment.strategy.has_own_monitor:
         return None
@@ -132,6 +141,21 @@ def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_
     else:
         return None
     return Wait(since_s + watch_s) if watch_s and wall_s < since_s + watch_s else None
+
+
+def _judge_responses(state: State, app: App, deployment: Deployment) -> Decision | None:
+    """Wait while a site has had errors since the new replicas took over, and fail if they last.
+
+    While other apps of the stack are still being replaced, the errors may be theirs.
+    """
+    errors = [(domain, each) for domain, each in list_blaming_troubles(state, deployment) if not each.is_slow]
+    if not errors or tolerates(deployment):
+        return None
+    lasting = next((pair for pair in errors if pair[1].is_lasting), None)
+    others = (each for each in map_running_deployments(state).get(find_project(app), ()) if each.id != deployment.id)
+    if lasting is None or not all(is_only_watched(state, each) for each in others):
+        return Wait()
+    return Move.FAIL, f"since the update, {describe_trouble(*lasting)}"
 
 
 def _complete(state: State, app: App, deployment: Deployment, seen: Progress) -> bool:

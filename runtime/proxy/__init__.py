@@ -24,6 +24,8 @@ workers    asks single workers about their connections
 old_workers  limits the workers that reloads leave behind
 drain      waits for the requests that a leaving replica has through any node
 figures    how many requests each app got
+observer   reports whether routes work; `prober` requests them, and `route_watch` (pure) judges the responses
+pages      pure: what visitors get in place of an app
 access_log the requests themselves; `handled_request` describes one, and queries for them
 relays     connections to the API, and to replicas on other nodes where no overlay connects them
 """

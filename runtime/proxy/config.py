@@ -18,9 +18,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, HttpRoute, wildcard_of
+from consensus.model.quantity import duration_s
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit, cut_responses, forward_auth, login
+from runtime.proxy import apache_hashes, body_limit, cut_responses, forward_auth, login, pages
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
@@ -31,6 +32,8 @@ CHALLENGES = "/.well-known/acme-challenge/"
 ADMITTED, REFUSED = "admitted", "refused"
 """The ends of the names of lists with client addresses."""
 STICKY_COOKIE = "HIVEMIND_REPLICA"
+QUIET_HEADER = "X-Hivemind-Quiet"
+"""Keeps a request of the node itself out of the access log."""
 CONNECT_TIMEOUT_S = 2
 TUNNEL_TIMEOUT_S = 3600
 """How long a WebSocket may be idle, unless its route has a longer timeout."""
@@ -54,6 +57,12 @@ _BALANCE: Mapping[str, tuple[str, ...]] = {
 }
 _AWAIT_HALF_CLOSED = "no option abortonclose"
 """Clients may close their side after the request and still get the answer, where a short timeout ends the wait."""
+_COMPRESSED = (
+    "text/html text/plain text/css text/javascript text/xml text/csv text/markdown application/javascript"
+    " application/json application/xml application/rss+xml application/atom+xml application/manifest+json"
+    " application/wasm image/svg+xml"
+)
+"""Without streams of events, whose clients must get each piece at once."""
 _LEFT_OUT = "left-out"
 _HOST = r"(?i)^([a-z0-9_-][a-z0-9_.-]*|\[[0-9a-f:.]+\])(:[0-9]*)?$"
 _POOL = " pool-purge-delay 5s pool-max-conn -1"
@@ -136,6 +145,8 @@ class Config(Struct, frozen=True, kw_only=True):
         files: the contents of the maps, by name. Changes need a reload.
         addresses: lists of client addresses, and of the users and tokens of logins, by the names of their files.
         left_out: the targets that answer 503, each with its `problem`.
+        targets: the other targets, without their replicas.
+        certified: the names of the targets that have a certificate.
     """
 
     sections: tuple[tuple[str, str], ...]
@@ -143,6 +154,8 @@ class Config(Struct, frozen=True, kw_only=True):
     files: Mapping[str, str]
     addresses: Mapping[str, frozenset[str]]
     left_out: tuple[RouteTarget, ...] = ()
+    targets: tuple[RouteTarget, ...] = ()
+    certified: frozenset[str] = frozenset()
 
     @property
     def guards(self) -> frozenset[str]:
@@ -209,6 +222,10 @@ def compile_config(
     access = {name: each for name, each in access.items() if name in servers}
     plain = _maps(routed, lambda target: _plain_answer(target, served))
     secure = _maps(routed, lambda target: "no-route" if target.route.tls == OFF else target.name)
+    maps = {"http": plain, "https": secure}
+    if listening.trusted_proxies:
+        # A proxy before this one has a certificate of its own, also for the routes that have none here.
+        maps["proxied"] = _maps(routed, lambda target: target.name)
     guards = guard_maps(plain.by_path)
     has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
     scripts = _scripts(targets, access)
@@ -239,10 +256,9 @@ def compile_config(
         sections=(*sections, *backends),
         servers=servers,
         files={
-            "http.hosts": plain.hosts,
-            "http.paths": plain.paths,
-            "https.hosts": secure.hosts,
-            "https.paths": secure.paths,
+            **{f"{kind}.hosts": each.hosts for kind, each in maps.items()},
+            **{f"{kind}.paths": each.paths for kind, each in maps.items()},
+            **pages.make_files(target.page for target in targets),
             "certificates.list": _certificates(targets, served, surroundings.folder),
             GUARDS: "".join(f"{line}\n" for line in sorted(_list_guards(targets, access, clients))),
             **guards,
@@ -251,6 +267,8 @@ def compile_config(
         },
         addresses=lists,
         left_out=tuple(left_out),
+        targets=tuple(replace(each, replicas=()) if each.replicas else each for each in targets),
+        certified=frozenset(served),
     )
 
 
@@ -307,6 +325,7 @@ def _sections(
     if target.verifier is not None:
         verifier = forward_auth.name_backend(target)
         sections.append((verifier, _section(f"backend {verifier}", forward_auth.write_backend())))
+    checks = [*checks, *pages.write_rules(target.page, surroundings.folder)]
     rules = [*_policy_rules(lists, surroundings), *_backend(target, access, checks, relayed=surroundings.relayed)]
     if target.app == API:
         # URLs of the API may contain tokens, and it has an audit log of its own.
@@ -375,6 +394,7 @@ def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Itera
             "timeout http-keep-alive 60s",
             "timeout server 60s",
             f"timeout tunnel {TUNNEL_TIMEOUT_S}s",
+            *pages.write_error_rules(surroundings.folder),
         ],
     )
 
@@ -413,6 +433,8 @@ def _frontend(
     yield f"http-request deny deny_status 400 if {{ req.fhdr_cnt(host) gt 1 }} || {odd_host}"
     # After this upgrade, a client would send requests for any path through the tunnel.
     yield "http-request del-header Upgrade if { req.hdr(upgrade) -i -m beg h2 }"
+    own = " ".join(sorted({"127.0.0.1", "::1", surroundings.own_address, *listening.addresses} - {"0.0.0.0", "::"}))
+    yield f"http-request set-log-level silent if {{ src {own} }} {{ req.fhdr({QUIET_HEADER.lower()}) -m found }}"
     proxies = listening.trusted_proxies
     yield from _ranges("from_proxy", proxies)
     yield from forwarded_rules(name, has_proxies=bool(proxies))
@@ -422,7 +444,7 @@ def _frontend(
     kinds = [(name, "")]
     if proxies and not is_https:
         # The proxy before this one has decrypted some of the requests.
-        kinds = [("https", "{ var(txn.secure) -m bool }"), ("http", "!{ var(txn.secure) -m bool }")]
+        kinds = [("proxied", "{ var(txn.secure) -m bool }"), ("http", "!{ var(txn.secure) -m bool }")]
     chosen = [(f"var(txn.host),map_str({folder}/{kind}.hosts,no-route)", condition) for kind, condition in kinds]
     if has_paths:
         for kind, condition in kinds:
@@ -431,7 +453,8 @@ def _frontend(
         yield from path_rules(maps, folder, has_guards=has_guards)
         chosen = [("var(txn.target)", "{ var(txn.target) -m found }")]
     for backend, condition in chosen:
-        if not is_https:
+        # A proxy before this one may redirect the CA to HTTPS.
+        if proxies or not is_https:
             challenge = f"{{ path_beg {CHALLENGES} }} !{{ {backend} -m end :{PLAIN} }}"
             yield f"use_backend challenges if {challenge}"
         yield f"use_backend %[{backend}]" + (f" if {condition}" if condition else "")
@@ -548,6 +571,9 @@ def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[
 
 def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], *, relayed: bool) -> Iterator[str]:
     route = target.route
+    if route.hsts is not None:
+        header = f"Strict-Transport-Security max-age={round(duration_s(route.hsts))}"
+        yield f"http-after-response set-header {header} if {{ ssl_fc }} || {{ var(txn.secure) -m bool }}"
     if route.allow_from:
         yield from _ranges("allowed", route.allow_from)
         yield "http-request deny deny_status 403 unless allowed"
@@ -579,6 +605,8 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], 
         yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
     if route.max_body_bytes is not None:
         yield from body_limit.rules(route.max_body_bytes)
+    if route.compress:
+        yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED}")
     if route.strip_path and route.path != "/":
         yield f"http-request set-header X-Forwarded-Prefix {literal(route.path)}"
         # Other spellings of the same path have another length.

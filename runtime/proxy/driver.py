@@ -175,6 +175,9 @@ class ProxyDriver:
         self._waiting = trio.CancelScope()
         self._seen = State()
         self._overlay: LocalOverlay | None = None
+        self._has_news = trio.Event()
+        self.news = 0
+        """Counts the changes of `config` by which a route may have begun or ceased to exist, or to have a replica."""
 
     def _touch(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
@@ -311,17 +314,35 @@ class ProxyDriver:
             self._serving = None
             return False
         self._serving = replace(serving, config=config)
+        if any(own and not known[name] for name, own in servers.items()):
+            self._note_news()
         return True
 
     def _forget(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
         self._old_workers.note_guards(frozenset())
         self._login_streams.note({}, NO_LOGINS)
+        self._note_news()
 
     @property
     def open_ports(self) -> frozenset[int]:
         """The ports that HAProxy answers."""
         return self._held
+
+    @property
+    def config(self) -> Config | None:
+        """The configuration that the running workers have loaded; None while that is not known."""
+        return None if self._serving is None else self._serving.config
+
+    async def wait_news(self, seen: int) -> None:
+        """Return when `news` is no longer `seen`."""
+        while self.news == seen:
+            await self._has_news.wait()
+
+    def _note_news(self) -> None:
+        self.news += 1
+        self._has_news.set()
+        self._has_news = trio.Event()
 
     @property
     def pid_file(self) -> Path:
@@ -480,6 +501,7 @@ class ProxyDriver:
                 await self._renew(serving.certificates, certificates)
                 await self._haproxy.save(config.text)
                 self._serving = _Serving(config=config, certificates=certificates)
+                self._note_news()
                 return
             if trio.current_time() < self._reload_after_s:
                 self._again_at_s = self._reload_after_s
@@ -493,6 +515,7 @@ class ProxyDriver:
         self._reload_after_s = trio.current_time() + RELOAD_PAUSE_S
         self._serving, self._live = _Serving(config=config, certificates=certificates), LiveServers(config.servers)
         self._old_workers.note_guards(config.guards)
+        self._note_news()
         await self._old_workers.limit()
 
     def _address_changes(self, config: Config) -> Iterator[str]:
@@ -506,7 +529,7 @@ class ProxyDriver:
     def _write(self, files: Mapping[str, str]) -> None:
         for name, content in files.items():
             write_private(self._folder.path / name, content)
-        for path in self._folder.path.glob("certificate-*.pem"):
+        for path in (*self._folder.path.glob("certificate-*.pem"), *self._folder.path.glob("page-*.html")):
             if path.name not in files:
                 path.unlink(missing_ok=True)
 

@@ -6,12 +6,14 @@ manual of HAProxy 2.6, §9.1.
 
 from __future__ import annotations
 
-import csv
+import math
 from collections.abc import Iterable, Mapping
+from operator import itemgetter
 from typing import TypeVar
 
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.plan import app_of
@@ -57,10 +59,12 @@ class Totals(Struct, frozen=True):
     Attributes:
         apps: by namespace and bare name of each app with a domain. The proxy's own answers count, too.
         replicas: by task, of those that the proxy knows now.
+        routes: by the name of each target. These and `apps` are without the node's own probes.
     """
 
     apps: Mapping[tuple[str, str], Requests] = {}
     replicas: Mapping[str, Requests] = {}
+    routes: Mapping[str, Requests] = {}
 
 
 class _Row(Struct, frozen=True):
@@ -101,14 +105,26 @@ class RequestFigures:
         self._haproxy = haproxy
         self._before: dict[int, _Worker] | None = None
         self._reading = trio.Lock()
+        self._read_s = -math.inf
+        self._probes: dict[str, list[int]] = {}
+        """The probes that were not taken out of the counts yet, by target and as in `Requests.answers`."""
         self.totals = Totals()
 
-    async def read(self) -> Totals:
-        """Bring `totals` up to date, and return them. If HAProxy does not answer, they stay.
+    def note_probe(self, target: str, status: int) -> None:
+        """Note that a request of the node itself has got `status`, so that it does not count as a visitor's."""
+        if 1 <= status // 100 <= len(CLASSES):
+            self._probes.setdefault(target, [0] * len(CLASSES))[status // 100 - 1] += 1
 
-        To be called before each reload, too: old workers may end soon, and their counts with them.
+    async def read(self, *, max_age_s: float = 0.0) -> Totals:
+        """Bring `totals` up to date, unless they are younger than `max_age_s`, and return them.
+
+        If HAProxy does not answer, they stay. To be called before each reload, too: old workers may end soon, and their
+        counts with them.
         """
         async with self._reading:
+            if trio.current_time() - self._read_s < max_age_s:
+                return self.totals
+            earlier = {target: list(counts) for target, counts in self._probes.items()}
             try:
                 processes = await self._haproxy.processes()
                 workers = () if processes is None else processes.workers
@@ -120,7 +136,11 @@ class RequestFigures:
             now = {worker: rows for worker, found in answers.items() if (rows := found or known.get(worker))}
             # What a proxy had counted before this daemon's start is no request of the last seconds.
             before, self._before = self._before, now
-            self.totals = _continued(self.totals, now if before is None else before, now)
+            self.totals = _continued(self.totals, now if before is None else before, now, self._probes)
+            self._read_s = trio.current_time()
+            # A probe that had ended before this reading is in it, or never will be. A later one may be in the next.
+            left = {target: list(counts) for target, counts in self._probes.items() if any(counts)}
+            self._probes = {target: counts for target, counts in left.items() if target not in earlier}
             return self.totals
 
     async def _ask(self, worker: int) -> _Worker | None:
@@ -128,38 +148,57 @@ class RequestFigures:
         return await trio.to_thread.run_sync(parsed, answer)
 
 
-def _continued(totals: Totals, before: Mapping[int, _Worker], now: Mapping[int, _Worker]) -> Totals:
-    """`totals` and what the workers have counted since `before`."""
-    rows = [
-        (app, replica, before.get(worker, {}).get((target, replica), _NOTHING), row)
-        for worker, rows in now.items()
-        for (target, replica), row in rows.items()
-        if (app := app_of(target)) is not None
-    ]
-    return Totals(
-        _added(totals.apps, ((app, old, new) for app, replica, old, new in rows if replica == _BACKEND)),
-        _added(totals.replicas, ((replica, old, new) for _, replica, old, new in rows if replica != _BACKEND)),
-    )
+def _continued(
+    totals: Totals, before: Mapping[int, _Worker], now: Mapping[int, _Worker], probes: Mapping[str, list[int]]
+) -> Totals:
+    """`totals` and what the workers have counted since `before`, without `probes`, which are used up."""
+    apps, replicas, routes = list[tuple[tuple[str, str], Requests]](), list[tuple[str, Requests]](), []
+    for worker, rows in now.items():
+        known = before.get(worker, {})
+        for (target, replica), row in rows.items():
+            if (app := app_of(target)) is None:
+                continue
+            old = known.get((target, replica), _NOTHING)
+            new = _NONE if row == old else row.since(old)
+            if replica != _BACKEND:
+                replicas.append((replica, new))
+                continue
+            if new is not _NONE and target in probes:
+                new = _without(new, probes[target])
+            apps.append((app, new))
+            routes.append((target, new))
+    return Totals(_added(totals.apps, apps), _added(totals.replicas, replicas), _added(totals.routes, routes))
 
 
-def _added(totals: Mapping[_Key, Requests], rows: Iterable[tuple[_Key, _Row, _Row]]) -> dict[_Key, Requests]:
-    """The totals of the keys in `rows`, each with its counters before and now."""
+def _without(requests: Requests, probes: list[int]) -> Requests:
+    """Take `probes` out of `requests`, and as many out of `probes`."""
+    taken = [min(pair) for pair in zip(requests.answers, probes, strict=True)]
+    probes[:] = [count - less for count, less in zip(probes, taken, strict=True)]
+    if sum(taken) == requests.count:
+        return _NONE
+    answers = tuple(count - less for count, less in zip(requests.answers, taken, strict=True))
+    return replace(requests, answers=answers, response_s=requests.response_s * sum(answers) / requests.count)
+
+
+def _added(totals: Mapping[_Key, Requests], rows: Iterable[tuple[_Key, Requests]]) -> dict[_Key, Requests]:
+    """The totals of the keys in `rows`, each with its new requests."""
     found: dict[_Key, Requests] = {}
-    for key, old, new in rows:
+    for key, new in rows:
         total = found.get(key) or totals.get(key, _NONE)
-        found[key] = total if new == old else total.plus(new.since(old))
+        found[key] = total if new is _NONE else total.plus(new)
     return found
 
 
 def parsed(answer: str) -> _Worker | None:
     """The counters in an answer to `show stat`; None if it is something else, such as that the worker has ended."""
-    lines = csv.reader(answer.removeprefix("# ").splitlines())
-    names = next(lines, [])
+    names, *lines = answer.removeprefix("# ").splitlines() or [""]
     rows: dict[tuple[str, str], _Row] = {}
     try:
-        places = [names.index(name) for name in _COLUMNS]
+        places = list(map(names.split(",").index, _COLUMNS))
+        pick, last = itemgetter(*places), max(places)
         for line in lines:
-            target, replica, *texts = [line[place] for place in places]
+            # Only the results of health checks could be quoted, and no server has any.
+            target, replica, *texts = pick(line.split(",", last + 1))
             *answers, response_ms, received, sent = [int(text or 0) for text in texts]
             rows[target, replica] = _Row(tuple(answers), response_ms / 1000, received, sent)
     except (ValueError, IndexError):

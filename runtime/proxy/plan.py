@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
+from consensus.model.domain_page import DomainPage
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.service import Service, Strategy
@@ -26,6 +27,7 @@ API = ""
 UNEXPECTED = "an unexpected error, which the node's log has"
 PLAIN = "plain"
 """The last part of the names of backends whose domains have no certificate."""
+_DEFAULT_PAGE = DomainPage()
 
 
 class Replica(Struct, frozen=True):
@@ -44,6 +46,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
         tenant: of the namespace, if it has one.
         problem: why the route is left out; "" if it is not.
         verifier: the server of the route's `forward_auth`, if it has that.
+        page: what visitors get in place of the app.
     """
 
     app: str
@@ -54,6 +57,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
     tenant: str | None = None
     problem: str = ""
     verifier: Verifier | None = None
+    page: DomainPage = _DEFAULT_PAGE
 
     @cached_property
     def name(self) -> str:
@@ -118,6 +122,7 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
                 strategy=_strategy(service),
                 replicas=tuple(replicas),
                 verifier=None if auth is None else find_verifier(state, route, auth.server, tasks),
+                page=app.pages.get(route.domain, _DEFAULT_PAGE),
             )
         )
     return tuple(targets)

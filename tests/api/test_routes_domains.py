@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import asdict, replace
 
-from consensus.commands import ReportConditions
+from consensus.commands import ReportConditions, ReportDomains
 from consensus.log.features import LEVEL
+from consensus.model.domain_health import DomainReport, Trouble
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.queries.awaited_ports import AwaitedPorts
 from runtime.health.port_verdict import PortJudge, PortTarget
@@ -158,4 +159,32 @@ async def test_the_reason_of_a_closed_domain_does_not_depend_on_its_wording(admi
     await world.deploy(ports=[{"container_port": 80}], routes=routes)
     condition = NodeCondition(kind=ConditionKind.DOMAINS_CLOSED, message="any words", domains={"shut.test": "no user"})
     await world.propose(ReportConditions("node-1", boot_id="b1", conditions=(condition,)))
+    await world.propose(ReportDomains("node-1", tuple(DomainReport(each["domain"], answers=True) for each in routes)))
     assert [(await admin.get(f"/domains/{route['domain']}"))["answering_nodes"] for route in routes] == [1, 0]
+
+
+async def test_the_status_of_a_domain_is_what_was_observed(admin: Any, world: World) -> None:
+    await world.deploy(ports=[{"container_port": 80}], routes=[{"domain": "shop.test", "tls": "off"}])
+
+    async def read() -> tuple[str, int, str]:
+        domain = await admin.get("/domains/shop.test")
+        return domain["status"], domain["answering_nodes"], domain["message"]
+
+    async def report(*troubles: Trouble, answers: bool) -> tuple[str, int, str]:
+        await world.propose(ReportDomains("node-1", (DomainReport("shop.test", answers, troubles),)))
+        return await read()
+
+    assert await read() == ("unknown", 0, "")
+    assert await report(answers=True) == ("online", 1, "")
+    brief = Trouble(node_id="node-1", app="web", path="/", reason="why")
+    assert await report(brief, answers=True) == ("online", 1, "")
+    slow = replace(brief, is_lasting=True, is_slow=True)
+    assert await report(slow, answers=True) == ("degraded", 1, "shop.test is slow: why")
+    assert await report(replace(brief, is_lasting=True), answers=False) == ("offline", 0, "shop.test fails: why")
+    status, answer = await admin.send("PATCH", "/domains/shop.test", {"maintenance": True, "page": "<h1>Soon</h1>"})
+    assert (status, await read()) == (200, ("maintenance", 0, "the domain is in maintenance")), answer
+    status, answer = await admin.send("PATCH", "/domains/shop.test", {"maintenance": False, "page": "ä" * 30_000})
+    assert (status, "page: expected at most" in str(answer)) == (400, True)
+    await admin.send("PATCH", "/domains/shop.test", {"maintenance": False})
+    detail = await admin.get("/domains/shop.test")
+    assert (detail["maintenance"], detail["page"]) == (False, "<h1>Soon</h1>")

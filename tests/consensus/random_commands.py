@@ -19,6 +19,7 @@ from consensus.model.config_file import ConfigFile
 from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy, copy_id
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, Move
+from consensus.model.domain_health import DomainReport, Trouble
 from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec, KeptRuns
@@ -397,6 +398,17 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
+    lambda rng, _: c.SetDomainPage("a.test", (rng.choice(_APPS),), rng.choice([None, "", "<p>"]), rng.random() < 0.5),
+    lambda rng, _: c.ReportDomains(
+        node := rng.choice(_NODES),
+        (
+            DomainReport(
+                "a.test",
+                rng.random() < 0.5,
+                (Trouble(node_id=node, app="web", path="/", reason="502", is_lasting=True),) * rng.randint(0, 1),
+            ),
+        ),
+    ),
     lambda rng, _: c.SetStackCheckpoint("default", StackCheckpoint(stack="default", id="1", before=ReplacedObjects())),
     lambda rng, _: c.WatchStackFiles(rng.choice(_PIPELINES), (rng.choice("ab."),), rng.random() < 0.5),
     lambda rng, _: c.PushToPipeline(rng.choice(_PIPELINES), rng.choice("xyz"), Commit(hash=rng.choice("ab") * 40)),

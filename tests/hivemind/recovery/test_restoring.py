@@ -72,6 +72,7 @@ EMPTIED = {
     "mirror_discards",
     "storage_pools",
     "reboots",
+    "domain_health",
 }
 CHANGED = {"addresses", "tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"}
 

@@ -119,7 +119,7 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
     def lines(name: str, path: str) -> list[str]:
         plain = target(basic_auth="users", path=path, strip_path=path != "/")
         config = compiled(plain, access={plain.name: Access((User(name, _HASH),))})
-        maps = (content for file, content in config.files.items() if not file.endswith(".lua"))
+        maps = (content for file, content in config.files.items() if not file.endswith((".lua", ".html")))
         assert sum(content.count("\n") for content in maps) == (4 if path == "/" else 9)
         return [words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
 

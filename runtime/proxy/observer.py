@@ -1,0 +1,283 @@
+"""Observes the responses of this node's proxy, and reports to the cluster when their state changes.
+
+It reads the proxy's counters, and requests each route now and then, so that a site without visitors is observed, too.
+While a project is being deployed, it does both every second.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import islice
+
+import trio
+
+from consensus import clock
+from consensus.commands import ReportDomains
+from consensus.log.features import OBSERVED_DOMAINS
+from consensus.model.deployment import Deployment
+from consensus.model.domain_health import DomainHealth, DomainReport, Trouble
+from consensus.model.domain_settings import DomainSettings
+from consensus.model.http_route import OFF, WILDCARD
+from consensus.model.setting import section_of
+from consensus.queries.domain_health import find_project, is_expected_to_answer, map_running_deployments, may_be_blamed
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from runtime.proxy.config import Config
+from runtime.proxy.driver import ProxyDriver
+from runtime.proxy.figures import Requests
+from runtime.proxy.plan import API, RouteTarget
+from runtime.proxy.prober import AGENT, Prober, Request
+from runtime.proxy.route_watch import BUCKET_S, RECHECK_S, Probe, RouteWatch, Verdict
+from runtime.waiting import wait_first
+
+PROBES_PER_BUCKET = 15
+"""Of the routes that work, those that have waited longest are probed at the end of each bucket."""
+QUICK_S = 1.0
+_MOST_QUICK = 20
+"""The probes of a second for routes that are being deployed."""
+_FIRST_S = 60.0
+"""For how long a new route is probed every second until it works."""
+_MOST_REPORTS = 500
+_NO_REQUESTS = Requests()
+
+
+def _find_bucket_end_s() -> float:
+    """Return by trio's clock when the wall clock is next at a multiple of BUCKET_S, and the history reads, too."""
+    return trio.current_time() + QUICK_S + -(clock.now_s() + QUICK_S) % BUCKET_S
+
+
+class _Route:
+    """What the observer knows about a target.
+
+    Attributes:
+        judged_s: since when its errors are news, by trio's clock.
+        refusals: how many probes in a row the proxy did not take. A reload may close the connection of one.
+        deployments: as in `Trouble`.
+    """
+
+    def __init__(self, target: RouteTarget, row: DomainHealth | None, node_id: str, counted: Requests) -> None:
+        own = (each for each in (row.troubles if row else ()) if each.node_id == node_id and each.is_lasting)
+        known = next((each for each in own if (each.app, each.path) == (target.app, target.route.path)), None)
+        self.target = target
+        self.watch = RouteWatch(
+            has_worked=row is not None and node_id in row.answering,
+            verdict=None if known is None else Verdict(known.reason, known.is_slow, is_lasting=True),
+        )
+        self.deployments = () if known is None else known.deployments
+        self.is_judged = self.is_probing = False
+        self.refusals = 0
+        self.counted = counted
+        self.judged_s = self.probed_s = -math.inf
+
+    @property
+    def is_suspect(self) -> bool:
+        return self.is_judged and self.watch.verdict is not None and not self.watch.verdict.is_lasting
+
+    @property
+    def answers(self) -> bool:
+        verdict = self.watch.verdict
+        is_failing = verdict is not None and verdict.is_lasting and not verdict.is_slow
+        return self.refusals < 2 and self.watch.has_worked and not is_failing
+
+
+class DomainObserver:
+    """Keeps this node's part of `State.domain_health` true. `caught_up` returns when the replica is up to date."""
+
+    def __init__(
+        self,
+        node_id: str,
+        fsm: StateMachine,
+        proposer: Proposer,
+        proxy: ProxyDriver,
+        prober: Prober,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._node_id = node_id
+        self._fsm = fsm
+        self._proposer = proposer
+        self._proxy = proxy
+        self._prober = prober
+        self._caught_up = caught_up
+        self._routes: dict[str, _Route] = {}
+        self._targets: Sequence[RouteTarget] = ()
+        self._deployments: Mapping[str, Sequence[Deployment]] = {}
+        self._news = trio.Event()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await self._caught_up()
+        await self._fsm.watch.wait_until(lambda: self._fsm.state.feature_level >= OBSERVED_DOMAINS)
+        self._routes, self._targets = {}, ()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._report)
+            bucket_ends_s = _find_bucket_end_s()
+            while True:
+                began_s, news, changing = trio.current_time(), self._proxy.news, self._fsm.state.changing_apps
+                ends_bucket = began_s >= bucket_ends_s
+                if ends_bucket:
+                    bucket_ends_s = _find_bucket_end_s()
+                is_urgent = await self._look(nursery, ends_bucket=ends_bucket)
+                await trio.sleep_until(min(began_s + QUICK_S, bucket_ends_s))
+                if not is_urgent and not any(each.is_suspect for each in self._routes.values()):
+                    await self._rest(news, changing, bucket_ends_s)
+
+    async def _rest(self, news: int, changing_apps: object, until_s: float) -> None:
+        """Wait for news of the proxy or of deployments. A node without domains does not wake otherwise."""
+        of_proxy = partial(self._proxy.wait_news, news)
+        if not self._routes and not self._fsm.state.domain_health:
+            await of_proxy()
+            return
+        with trio.move_on_at(until_s):
+            await wait_first(of_proxy, partial(self._fsm.wait_for_change, changing_apps=changing_apps))
+
+    async def _look(self, nursery: trio.Nursery, *, ends_bucket: bool) -> bool:
+        """Count the responses, and begin the probes that are due. Return whether to look again in a second."""
+        config = self._proxy.config
+        if config is not None or not self._proxy.open_ports:
+            self._follow(() if config is None else config.targets)
+        self._news.set()
+        if config is None:
+            return False
+        state, now_s = self._fsm.state, trio.current_time()
+        self._deployments = map_running_deployments(state)
+        routes = [route for route in self._routes.values() if self._update_judged(state, config, route)]
+        deployed = [route for route in routes if self._list_deployments(state, route)] if self._deployments else []
+        new = [route for route in routes if not route.answers and now_s < route.judged_s + _FIRST_S]
+        if ends_bucket or deployed:
+            await self._count(ends_bucket=ends_bucket)
+        due = [route for route in routes if route.probed_s == -math.inf]
+        due += sorted((*deployed, *new), key=lambda route: route.probed_s)[:_MOST_QUICK]
+        due += [route for route in routes if route.is_suspect and now_s - route.probed_s >= RECHECK_S]
+        if ends_bucket:
+            due += [route for route in routes if route.watch.verdict is not None or route.refusals]
+            due += sorted(routes, key=lambda route: route.probed_s)[:PROBES_PER_BUCKET]
+        if requests := list(self._begin_probes(config, due)):
+            nursery.start_soon(self._prober.probe, requests, self._note_probe)
+        return bool(deployed or new)
+
+    def _follow(self, targets: Sequence[RouteTarget]) -> None:
+        if targets is self._targets:
+            return
+        before, rows, totals = self._routes, self._fsm.state.domain_health, self._proxy.figures.totals.routes
+        self._routes, self._targets = {}, targets
+        for target in targets:
+            route = before.get(target.name) or _Route(
+                target, rows.get(target.route.domain), self._node_id, totals.get(target.name, _NO_REQUESTS)
+            )
+            if not route.answers:
+                # The reload may have brought its certificate.
+                route.probed_s = -math.inf
+            route.target, self._routes[target.name] = target, route
+
+    def _update_judged(self, state: State, config: Config, route: _Route) -> bool:
+        """Decide whether errors of the route are news. They are not while its first or its next replica starts."""
+        target, was_judged = route.target, route.is_judged
+        app = state.apps.get(target.app)
+        if target.app == API or target.route.redirect is not None:
+            route.is_judged = not target.page.maintenance
+        elif app is None or target.page.maintenance or not is_expected_to_answer(state, app, target.route.domain):
+            route.is_judged, route.watch = False, RouteWatch()
+        else:
+            was_up = route.watch.has_worked or route.watch.verdict is not None
+            route.is_judged = bool(config.servers.get(target.name)) or (was_up and not app.rollout)
+        if route.is_judged and not was_judged:
+            route.judged_s, route.probed_s = trio.current_time(), -math.inf
+        return route.is_judged
+
+    def _list_deployments(self, state: State, route: _Route) -> Sequence[Deployment]:
+        app = state.apps.get(route.target.app)
+        return () if app is None or not self._deployments else self._deployments.get(find_project(app), ())
+
+    async def _count(self, *, ends_bucket: bool) -> None:
+        totals = (await self._proxy.figures.read(max_age_s=QUICK_S / 2)).routes
+        for name, route in self._routes.items():
+            before, route.counted = route.counted, totals.get(name, _NO_REQUESTS)
+            if route.is_judged:
+                responses, errors = route.counted.count - before.count, route.counted.answers[-1] - before.answers[-1]
+                self._note(route, partial(route.watch.note_visitors, responses, errors, ends_bucket=ends_bucket))
+
+    def _begin_probes(self, config: Config, routes: Sequence[_Route]) -> Iterator[Request]:
+        settings = section_of(self._fsm.state.settings, DomainSettings)
+        for route in routes:
+            target, spec = route.target, route.target.route
+            is_secure = target.name in config.certified and spec.tls != OFF
+            if route.is_probing:
+                continue
+            route.probed_s = trio.current_time()
+            if spec.probe != OFF and (is_secure or spec.tls == OFF or spec.keep_http or spec.redirect is not None):
+                route.is_probing = True
+                yield Request(
+                    target=target.name,
+                    host=spec.domain.replace(WILDCARD, f"{AGENT}."),
+                    path=spec.probe or spec.path,
+                    port=settings.https_port if is_secure else settings.http_port,
+                    is_secure=is_secure,
+                    is_quiet=route.watch.verdict is None,
+                )
+
+    def _note_probe(self, request: Request, probe: Probe | None) -> None:
+        if probe is not None:
+            self._proxy.figures.note_probe(request.target, probe.status)
+        if (route := self._routes.get(request.target)) is None:
+            return
+        route.is_probing, route.refusals = False, route.refusals + 1 if probe is None else 0
+        if probe is None:
+            return
+        # A server of gRPC may reset a request that is none of its kind.
+        if route.target.route.scheme == "h2c" and not route.target.route.probe and probe.status == 502:
+            probe = Probe(200, probe.began_s, probe.ended_s)
+        if route.is_judged:
+            self._note(route, partial(route.watch.note_probe, probe))
+
+    def _note(self, route: _Route, add_evidence: Callable[[], None]) -> None:
+        """Add evidence to the route's watch, and remember the deployments with which a trouble begins."""
+        before = route.watch.verdict, route.answers
+        has_worked = route.watch.has_worked
+        add_evidence()
+        if before[0] is None and route.watch.verdict is not None:
+            state, app = self._fsm.state, route.target.app
+            running = self._list_deployments(state, route) if has_worked else ()
+            route.deployments = tuple(each.id for each in running if may_be_blamed(state, each, app))
+        if before != (route.watch.verdict, route.answers):
+            self._news.set()
+
+    async def _report(self) -> None:
+        """Runs beside the looks, which must keep their pace without a leader."""
+        while True:
+            await self._news.wait()
+            self._news = trio.Event()
+            while reports := tuple(islice(self._list_differences(), _MOST_REPORTS)):
+                if not (await try_command(self._proposer, ReportDomains(self._node_id, reports))).is_accepted:
+                    break
+                await trio.sleep(QUICK_S / 4)
+
+    def _list_differences(self) -> Iterator[DomainReport]:
+        if self._proxy.config is None and self._proxy.open_ports:
+            return  # The proxy of an earlier daemon goes on, and so do its reports.
+        state = self._fsm.state
+        answered, troubles = set[str](), dict[str, tuple[Trouble, ...]]()
+        for route in self._routes.values():
+            target, verdict = route.target, route.watch.verdict
+            if route.answers:
+                answered.add(target.route.domain)
+            if verdict is not None and target.app != API and (verdict.is_lasting or route.deployments):
+                trouble = Trouble(
+                    node_id=self._node_id,
+                    app=target.app,
+                    path=target.route.path,
+                    reason=verdict.reason,
+                    is_slow=verdict.is_slow,
+                    is_lasting=verdict.is_lasting,
+                    deployments=route.deployments,
+                )
+                troubles[target.route.domain] = (*troubles.get(target.route.domain, ()), trouble)
+        for domain in {*answered, *troubles, *state.domain_health}:
+            row = state.domain_health.get(domain) or DomainHealth(domain=domain)
+            own = tuple(each for each in row.troubles if each.node_id == self._node_id) if row.troubles else ()
+            is_orphaned = any(node_id not in state.nodes for node_id in row.answering)
+            if is_orphaned or (self._node_id in row.answering, own) != (domain in answered, troubles.get(domain, ())):
+                yield DomainReport(domain, domain in answered, troubles.get(domain, ()))

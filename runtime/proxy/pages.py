@@ -1,0 +1,54 @@
+"""The pages that visitors get in place of an app, and the rules that send them. Pure.
+
+Only the proxy's own errors get a page. Those of a replica pass unchanged, because its clients may read them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from consensus.model.domain_page import DomainPage
+
+_STATUSES = (502, 503, 504)
+_HEADERS = "content-type 'text/html; charset=utf-8' hdr Cache-Control no-store"
+_RETRY_AFTER_S = 120
+_TEMPLATE = """<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>{title}</title>
+<body style="font: 1.1rem/1.5 system-ui, sans-serif; max-width: 32rem; margin: 20vh auto 0; padding: 0 1.5rem">
+<h1 style="font-size: 1.6rem">{title}</h1>
+<p>{text} Please try again in a few minutes.</p>
+</body>
+</html>
+"""
+_UNAVAILABLE = _TEMPLATE.format(title="This site is unavailable", text="Its server does not answer at the moment.")
+_MAINTENANCE = _TEMPLATE.format(title="This site is under maintenance", text="It will be back soon.")
+
+
+def make_files(pages: Iterable[DomainPage]) -> dict[str, str]:
+    """Return the contents of the files that the rules of `pages` and the default rules name, by name."""
+    return {_name_file(html): html for html in (_UNAVAILABLE, _MAINTENANCE, *(page.html for page in pages)) if html}
+
+
+def write_error_rules(folder: Path, html: str = _UNAVAILABLE) -> Iterator[str]:
+    """Yield the lines of a backend or of the defaults that answer the proxy's own errors with a page."""
+    for status in _STATUSES:
+        yield f"http-error status {status} {_HEADERS} file {folder}/{_name_file(html)}"
+
+
+def write_rules(page: DomainPage, folder: Path) -> Iterator[str]:
+    """Yield the lines of a backend with `page`."""
+    if page.maintenance:
+        file = _name_file(page.html or _MAINTENANCE)
+        yield f"http-request return status 503 {_HEADERS} hdr Retry-After {_RETRY_AFTER_S} file {folder}/{file}"
+    elif page.html:
+        yield from write_error_rules(folder, page.html)
+
+
+def _name_file(html: str) -> str:
+    return f"page-{hashlib.blake2s(html.encode(), digest_size=16).hexdigest()}.html"

@@ -1,0 +1,138 @@
+"""Sends the node's own requests to its proxy, at the ports that visitors use.
+
+All domains share a few connections, because a handshake of TLS costs as much as twenty requests.
+"""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import h11
+import trio
+from msgspec import Struct
+
+from runtime.proxy.config import QUIET_HEADER
+from runtime.proxy.route_watch import Probe
+
+TIMEOUT_S = 10.0
+"""Shorter than a bucket, so that a route that hangs is probed at the end of each."""
+AGENT = "hivemind-probe"
+_LANES = 32
+_NEXT_LANE_S = 0.1
+_BODY_S = 0.05
+_BODY_BYTES = 256 << 10
+"""A longer or slower body is not awaited. That takes a new connection."""
+
+
+class Request(Struct, frozen=True, kw_only=True):
+    """A GET request for the target of that name. A quiet one is not logged. `port` speaks TLS if `is_secure`."""
+
+    target: str
+    host: str
+    path: str
+    port: int
+    is_secure: bool
+    is_quiet: bool
+
+
+Note = Callable[[Request, Probe | None], None]
+"""Takes the result of a request; None if the proxy itself did not take it."""
+
+
+class Prober:
+    """Requests routes from the proxy at `address`."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        # The certificates are the node's own, and may be from any CA.
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
+
+    async def probe(self, requests: Sequence[Request], note: Note) -> None:
+        """Send all requests. They go one after the other, and by more connections if some take long."""
+        waiting = deque(requests)
+        async with trio.open_nursery() as nursery:
+            for _ in range(_LANES):
+                left = len(waiting)
+                nursery.start_soon(self._drain, waiting, note)
+                while waiting:
+                    await trio.sleep(_NEXT_LANE_S)
+                    if len(waiting) == left:
+                        break
+                    left = len(waiting)
+                if not waiting:
+                    break
+
+    async def _drain(self, waiting: deque[Request], note: Note) -> None:
+        streams: dict[int, trio.abc.Stream] = {}
+        try:
+            while waiting:
+                request = waiting.popleft()
+                note(request, await self._send(request, streams))
+        finally:
+            for stream in streams.values():
+                await trio.aclose_forcefully(stream)
+
+    async def _send(self, request: Request, streams: dict[int, trio.abc.Stream]) -> Probe | None:
+        """Send `request` by the stream of its port, which stays in `streams` if it can take another one."""
+        began_s, stream, is_reusable = trio.current_time(), streams.pop(request.port, None), False
+        parser, probe = h11.Connection(h11.CLIENT), None
+        try:
+            with trio.move_on_after(TIMEOUT_S), suppress(OSError, trio.BrokenResourceError, h11.ProtocolError):
+                stream = stream or await self._connect(request)
+                await stream.send_all(_encode(parser, request))
+                event = None
+                while not isinstance(event, h11.Response):
+                    event = await _read_event(stream, parser)
+                probe = Probe(event.status_code, began_s, trio.current_time())
+                is_reusable = await _skip_body(stream, parser)
+            if probe is None and stream is not None and trio.current_time() - began_s >= TIMEOUT_S:
+                probe = Probe(0, began_s, trio.current_time())
+            return probe
+        finally:
+            if is_reusable and stream is not None:
+                streams[request.port] = stream
+            elif stream is not None:
+                await trio.aclose_forcefully(stream)
+
+    async def _connect(self, request: Request) -> trio.abc.Stream:
+        plain = trio.socket.socket(socket.AF_INET6 if ":" in self._address else socket.AF_INET)
+        try:
+            # The proxy knows the node's own requests by this address.
+            await plain.bind((self._address, 0))
+            await plain.connect((self._address, request.port))
+        except BaseException:
+            plain.close()
+            raise
+        stream = trio.SocketStream(plain)
+        if not request.is_secure:
+            return stream
+        return trio.SSLStream(stream, self._tls, server_hostname=request.host, https_compatible=True)
+
+
+def _encode(parser: h11.Connection, request: Request) -> bytes:
+    headers = [("Host", request.host), ("User-Agent", AGENT), ("Accept", "*/*")]
+    if request.is_quiet:
+        headers.append((QUIET_HEADER, "1"))
+    head = parser.send(h11.Request(method="GET", target=request.path, headers=headers))
+    return head + parser.send(h11.EndOfMessage())
+
+
+async def _read_event(stream: trio.abc.ReceiveStream, parser: h11.Connection) -> object:
+    """Return the next part of the response. Raises h11.ProtocolError, also if the connection ends before it."""
+    while (event := parser.next_event()) is h11.NEED_DATA:
+        parser.receive_data(bytes(await stream.receive_some()))
+    return event
+
+
+async def _skip_body(stream: trio.abc.ReceiveStream, parser: h11.Connection) -> bool:
+    """Return whether the body has ended, and the connection can take another request."""
+    left = _BODY_BYTES
+    with trio.move_on_after(_BODY_S):
+        while left > 0 and isinstance(event := await _read_event(stream, parser), h11.Data):
+            left -= len(event.data)
+    return parser.their_state is h11.DONE
