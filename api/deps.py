@@ -300,6 +300,7 @@ class Deps(Struct, frozen=True, kw_only=True):
             KeyRoundRefused.
         fingerprint_key: returns a secret that is always the same on all nodes, for fingerprints of requests.
         join_token: returns the token with which a new node joins.
+        explain_homeless: `(state, node id)` → why replicas of the node would find no other place, by app. It blocks.
         plan_deploy: `(spec, namespaces, updates)` → the plan of a deploy, without executing it. It mentions only apps
             in these namespaces (None: all). `updates`: whether the app may exist.
         resolve_image: resolves an image's name to a digest.
@@ -342,6 +343,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     render_metrics: Callable[[], bytes]
     settings: Settings
     plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]]
+    explain_homeless: Callable[[State, str], Mapping[str, str]]
     resolve_image: ResolveImage
     image_volumes: ImageVolumes
     logins: RegistryLogins

@@ -12,7 +12,7 @@ from consensus.model.namespace import DEFAULT, qualified, split
 
 _MOST = 20
 _LONGEST = 200
-_NAMING_FIELDS = ("name", "username", "id", "key", "app", "job", "volume", "stack", "image", "address")
+_NAMING_FIELDS = ("name", "username", "id", "key", "app", "job", "volume", "stack", "image", "address", "domain")
 
 
 def name_objects(command: AnyCommand) -> tuple[str, ...]:

@@ -349,6 +349,9 @@ async def render(answer: Response | Raw | Stream, call: Call) -> Reply:
     """Return the reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
     if isinstance(answer, Stream):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+        if answer.content_type == "application/octet-stream":
+            # It may be a user's file, which must never run as a page of the dashboard's origin.
+            headers |= {"X-Content-Type-Options": "nosniff", "Content-Disposition": "attachment"}
         stream = answer.body
         # Streams of events and logs watch the credentials themselves, because they tell the client why they end.
         if isinstance(stream, ByteBody):

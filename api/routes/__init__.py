@@ -17,6 +17,8 @@ containers.py        containers; container_files.py: copies their files;
 services.py          services
 volumes.py           volumes; volume_data.py: their data; backup_schedules.py: their scheduled backups
 volume_copies.py     the copies of volumes on other nodes; volume_moves.py: moves while apps run
+volume_files.py      single files of a volume
+survival.py          what stops if a machine dies
 volume_undo.py       what replacing a volume's data would lose, and the way back
 stored_dumps.py      loads a schedule's dumps in an app
 kept_copies.py       copies of volumes' data that are not in use

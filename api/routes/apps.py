@@ -125,7 +125,7 @@ async def deploy(call: Call) -> Response:
     authorise_data_access(call, spec)
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     spec, warnings = pins.pin_spec(spec), [*pins.warnings, *list_engine_warnings(call, spec)]
-    warnings += await warn_of_loss(call, [spec])
+    warnings += await warn_of_loss(call, call.state, [spec])
     if call.query.boolean(_DRY_RUN.name):
         return await _dry_run(call, spec, warnings, updates=updates)
     outcome = await call.propose(DeployApp(spec=spec))

@@ -47,6 +47,7 @@ from api.views.stack import (
     StackDetail,
     StackItem,
     apps_by_stack,
+    find_files_secret,
     list_stack_names,
     stack_detail,
     stack_item,
@@ -55,7 +56,7 @@ from consensus.commands import SetStackCheckpoint
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
 from consensus.model.published_port import PublishedPort
-from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -142,11 +143,11 @@ async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
     context, name = call.read_context, call.path["stack_name"]
     return Response(
-        stack_detail(context.state, name, _require_visible_apps(call), context.now_s, context.deploy_watch_s)
+        stack_detail(context.state, name, require_visible_apps(call), context.now_s, context.deploy_watch_s)
     )
 
 
-def _require_visible_apps(call: Call) -> Sequence[App]:
+def require_visible_apps(call: Call) -> Sequence[App]:
     """Return the apps of the stack in the path. Raises NotFound, also if the user may not see it."""
     name = call.path["stack_name"]
     apps = apps_by_stack(call.state).get(name)
@@ -241,11 +242,11 @@ async def revert_stack(call: Call) -> Response:
     """Return all apps, jobs and network policies that the last deploy has changed to what they were before, as one
     change. The data in volumes stays as it is. Without `failed`, a second request undoes the first."""
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
-    _require_visible_apps(call)
+    require_visible_apps(call)
     name, state = call.path["stack_name"], call.state
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
     known = state.last_deploys.get(name)
-    if known is None and body.failed is None:
+    if (known is None or (known.is_spent and known.failure is not None)) and body.failed is None:
         raise Conflict(f"stack {name!r} has no deploy to take back; `hivemind app rollback` returns a single service")
     if known is not None and body.checkpoint not in (None, known.id):
         raise Conflict(f"stack {name!r} was deployed again meanwhile, so nothing is taken back")
@@ -257,6 +258,11 @@ async def revert_stack(call: Call) -> Response:
     )
     before = note_objects(state, name, list_names(planned)) if body.failed is None else known.earlier
     checkpoint = None if before is None else StackCheckpoint(stack=name, id=make_id(), before=before)
+    # The status of a stack from a repository has its failed run.
+    if body.failed and not known.is_of_run:
+        files = find_files_secret(state, name)
+        failure = FailedDeploy(names=list(body.failed), began_at_s=0.0 if files is None else files.updated_at_s)
+        checkpoint = StackCheckpoint(stack=name, id=make_id(), before=before or ReplacedObjects(), failure=failure)
     more = await plan_earlier_files(call, name, known.before.files_version)
     done = await carry_out(call, planned, more, SetStackCheckpoint(name, checkpoint))
     message = "Stack is returning to what it was before"
@@ -283,7 +289,7 @@ async def read_compose_file(call: Call) -> Response:
 
 async def get_stack_file(call: Call) -> Response:
     """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
-    _require_visible_apps(call)
+    require_visible_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in(SEE_ENV, name)
     files = await load_files(call, name)
@@ -302,7 +308,7 @@ async def delete_stack(call: Call) -> Response:
 
     A stack from a repository stops following it, and loses its jobs, network policies and Helm release, too.
     """
-    name, apps = call.path["stack_name"], _require_visible_apps(call)
+    name, apps = call.path["stack_name"], require_visible_apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
     detachment = plan_detachment(call.state, name)
     jobs = [spec.name for kind, spec in list_members(call.state, name) if detachment and kind == "job"]
@@ -345,9 +351,7 @@ def plan_detachment(state: State, stack: str) -> dict[str, Operation]:
 
 async def stop_stack(call: Call) -> Response:
     """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""
-    changes = {
-        short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in _require_visible_apps(call)
-    }
+    changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in require_visible_apps(call)}
     return await _change_apps(call, changes, "Stack stopped successfully")
 
 
@@ -357,14 +361,14 @@ async def start_stack(call: Call) -> Response:
     def is_down(app: App) -> bool:
         return _may_resume(call.state, app) or bool(list_ended_replicas(call.state, app))
 
-    changes = {short(app.name): "start" if is_down(app) else "none" for app in _require_visible_apps(call)}
+    changes = {short(app.name): "start" if is_down(app) else "none" for app in require_visible_apps(call)}
     return await _change_apps(call, changes, "Stack started successfully")
 
 
 async def restart_stack(call: Call) -> Response:
     """Replace the replicas of all apps of a stack, and start the apps that were stopped."""
     changes = {
-        short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in _require_visible_apps(call)
+        short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in require_visible_apps(call)
     }
     return await _change_apps(call, changes, "Stack restarted successfully")
 
@@ -396,7 +400,7 @@ async def _change_apps(call: Call, changes: Mapping[str, str], message: str) -> 
 
 async def get_stack_logs(call: Call) -> Response | Raw | Stream:
     """Get the logs of all apps of a stack."""
-    _require_visible_apps(call)
+    require_visible_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in(Need(Access.VIEW, "logs:read"), name)
 

@@ -125,7 +125,7 @@ def find_local(call: Call) -> Volume:
     return volume
 
 
-def _require_node_id(volume: Volume) -> str:
+def require_node_id(volume: Volume) -> str:
     """Return the node that has the data. Raises Conflict if there is none yet."""
     if volume.node_id is None:
         raise Conflict(f"volume {volume.name!r} has no data yet: no container has mounted it")
@@ -184,7 +184,7 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
 async def usage(call: Call) -> Response:
     """Get the size of the data in a volume."""
     volume = find_local(call)
-    node_id = _require_node_id(volume)
+    node_id = require_node_id(volume)
     contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     return Response(
         UsageAnswer(
@@ -211,7 +211,7 @@ async def backup(call: Call) -> Stream:
     """Read the data of a volume as a compressed tar archive."""
     volume = find_local(call)
     compression = read_compression(call)
-    pieces = call.deps.volumes.backup(_require_node_id(volume), volume.name, compression)
+    pieces = call.deps.volumes.backup(require_node_id(volume), volume.name, compression)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
 
@@ -238,7 +238,7 @@ async def sync(call: Call) -> Response:
         report = await call.deps.folders.sync(volume, call.pieces, dry_run=dry_run)
     else:
         report = await call.deps.volumes.sync(
-            _require_node_id(find_local(call)), volume.name, call.pieces, dry_run=dry_run
+            require_node_id(find_local(call)), volume.name, call.pieces, dry_run=dry_run
         )
     if not (dry_run or report.conflicts):
         call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
@@ -341,7 +341,7 @@ async def take_snapshot(call: Call) -> Response:
 
 
 async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
-    node_id = _require_node_id(source)
+    node_id = require_node_id(source)
     # The data is copied before the volume is created in the state, so its key is needed already here.
     name = find_or_make_key(map_namespaces(call.state, "volumes"), source.namespace, body.name)
     if name in call.state.volumes:
@@ -379,14 +379,14 @@ async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
     volume, body = find_local(call), await call.decode_body(RollbackBody)
     snapshot = find_snapshot(call, volume, body.snapshot)
-    node_id = _require_node_id(volume)
+    node_id = require_node_id(volume)
     _refuse_users(call, volume, node_id)
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
     if snapshot.node_id != node_id:
         if not records_copies(call.state):
             raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
         fill = partial(
-            call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, _require_node_id(snapshot), snapshot.name)
+            call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, require_node_id(snapshot), snapshot.name)
         )
     target = f"snapshot {short(snapshot.name)}"
     return await _restored(call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}")
@@ -399,7 +399,7 @@ async def move(call: Call) -> Response:
     move outlasts the request. No container may mount another volume.
     """
     volume, body = find_local(call), await call.decode_body(MoveBody)
-    source = _require_node_id(volume)
+    source = require_node_id(volume)
     node = call.state.nodes.get(body.node)
     if node is None or node.status is not NodeStatus.READY:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")

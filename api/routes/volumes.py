@@ -64,10 +64,21 @@ class DeleteBody(Struct, frozen=True, forbid_unknown_fields=True):
     force: bool = False
 
 
+_MAYBE_FENCED = (
+    "the cluster has no leader, so its apps are fenced and do not answer, unless their node reaches all nodes with a"
+    " copy: see `hivemind help recovery`"
+)
+
+
 def _make_item(context: ReadContext, key: str) -> VolumeItem:
     state, volume, users = context.state, context.state.volumes[key], context.volume_users
     replication = make_replication(state, volume, users, context.mirrors.read, with_zones=context.sees_nodes)
-    return volume_item(state, volume, users.get(key, []), replication)
+    item = volume_item(state, volume, users.get(key, []), replication)
+    if replication is None or not replication.fenced or context.cluster.leader_id is not None:
+        return item
+    # The state is that of the last leader, and the writer's lease may have ended since.
+    copies = [replace(each, state="unknown") if each.state == "writing" else each for each in replication.copies]
+    return replace(item, replication=replace(replication, copies=copies), message=item.message or _MAYBE_FENCED)
 
 
 VOLUME = Noun(

@@ -22,10 +22,11 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-async def warn_of_loss(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """Return a warning for each app that will have anonymous volumes, as far as that is known before it runs.
+async def warn_of_loss(call: Call, before: State, specs: Iterable[WorkloadSpec]) -> list[str]:
+    """Return a warning for each app that gets new anonymous volumes, as far as that is known before it runs.
 
-    The `VOLUME` paths of an image are known if this node has the image, or from the app's present replicas.
+    The `VOLUME` paths of an image are known if this node has the image, or from the app's present replicas. `before`
+    is the state from before the deploy.
     """
     apps = [spec for spec in specs if isinstance(spec, AppSpec) and call.reach.holds(spec.namespace)]
     images = {
@@ -43,7 +44,11 @@ async def warn_of_loss(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
         }
         key = find_or_make_key(map_namespaces(state, "apps"), spec.namespace, short(spec.name))
         warnings.append(describe_unused(state, key, spec, paths))
-        warnings.append(describe_loss(state, key, spec, paths, is_kept=state.feature_level >= ANONYMOUS_VOLUMES))
+        is_kept, app = state.feature_level >= ANONYMOUS_VOLUMES, before.apps.get(key)
+        loss = describe_loss(state, key, spec, paths, is_kept=is_kept)
+        # Said once: the app's details and its stack's survival go on showing it.
+        is_known = is_kept and app is not None and loss == describe_loss(state, key, app.spec, paths)
+        warnings.append("" if is_known else loss)
     return list(filter(None, warnings))
 
 

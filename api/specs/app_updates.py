@@ -36,9 +36,10 @@ async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None) -
     )
     strategy = pins.pin_strategy(None, spec.update_strategy)
     command = CreateDeployment(app=name, change=Change(spec=pins.pin_spec(spec)), strategy=strategy, execute=True)
+    state = call.state
     recorded = await record(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
-    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, [pins.pin_spec(spec)])]
+    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, state, [pins.pin_spec(spec)])]
     return Update(recorded.deployment_id, warnings)
 
 

@@ -20,6 +20,7 @@ from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
 from consensus.model.wait import AwaitsApps, sentence
 from consensus.queries.data_uses import list_data_mounts
+from consensus.queries.domain_health import describe_trouble, list_blaming_troubles
 from consensus.queries.endings import list_awaited
 from consensus.queries.progress import Progress, describe_failures, describe_hindrance, list_new_tasks, measure_progress
 from consensus.store.state import State
@@ -114,6 +115,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str
     awaits: str | None
     failed_replicas: list[FailedReplicaItem] = []
+    app_name: str = ""
 
 
 class RevisionItem(Struct, frozen=True, kw_only=True):
@@ -230,6 +232,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
         target_replicas=deployment.previous_replicas if back else deployment.replicas,
         message=message,
         awaits=awaits,
+        app_name=short(deployment.app),
         failed_replicas=_failed_replicas(deployment),
     )
 
@@ -270,14 +273,15 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
             hindered = sentence(AwaitsApps(tuple(awaited)))
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:
-        return f"Watching all replicas: {counts}", None
+        errors = next((describe_trouble(*each) for each in list_blaming_troubles(state, deployment)), "")
+        return f"Watching all replicas: {counts}" + (f"; {errors}" if errors else ""), None
     if strategy.manual and deployment.approved_step < deployment.step:
         if isinstance(strategy, ABTesting):
             return f"Waiting for the name of the winner: {counts}", "winner"
         return f"Waiting for promotion: {counts}", "promotion"
     if isinstance(strategy, BlueGreen):
         return f"Switching traffic: {counts}", None
-    return f"Watching step {deployment.step} of {deployment.total_steps}: {counts}", None
+    return f"Watching the new replicas: {counts}", None
 
 
 def _describe_unready(state: State, app: App, deployment: Deployment, seen: Progress) -> str:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import islice
 
 from msgspec import Struct, field
 
 from api.views.app import AppItem, app_item
+from api.views.domain import make_url
 from api.views.on_demand import OnDemand
 from api.views.stack_source import StackSource, describe_source
 from consensus.encoding.timestamp import format_utc
@@ -14,9 +16,11 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
+from consensus.queries.domain_health import describe_trouble, list_lasting_troubles
 from consensus.queries.first_start import find_proven_at_s
 from consensus.queries.git_stacks import find_stack_pipeline, list_git_stacks
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.protection import Protection, rate_protection
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -32,11 +36,17 @@ class StackItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
-            Stopped apps count only if no app runs: then it is ``scaled_down``.
+            It is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the
+            responses of its domains fail or are slow.
             A stack from a repository without apps is ``deploying``, ``failed`` or ``empty``, by its last run.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         source: the git repository that it follows; null if it follows none.
+        urls: the addresses of its routes, without redirects; at most ten.
+        message: why its domains fail; "" if they do not.
+        protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
+            ``copies_and_backups``; ``stateless`` if it has no data on nodes.
+        deployed_at: when the last deploy began that changed its files, or created or updated an app.
     """
 
     name: str
@@ -46,24 +56,29 @@ class StackItem(Struct, frozen=True, kw_only=True):
     updated_at: str
     failed_updates: list[str] = field(default_factory=list)
     source: StackSource | None = None
+    urls: list[str] = field(default_factory=list)
+    message: str = ""
+    protection: Protection = "stateless"
+    deployed_at: str | None = None
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
     """A stack with its apps, by name.
 
     Attributes:
-        deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        can_revert: whether its last deploy can be taken back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
     """
 
     services: list[AppItem]
-    deployed_at: str | None = None
+    can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)
     watched_apps: list[str] = field(default_factory=list)
 
 
 _WELL = ("running", "completed", "scaled_down")
+_MOST_URLS = 10
 _UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
@@ -130,27 +145,49 @@ def _describe_empty_stack(state: State, name: str, source: StackSource | None) -
     )
 
 
+def _decide_status(state: State, apps: Sequence[App], statuses: Sequence[str], *, has_trouble: bool) -> str:
+    """An app whose file asks for no replicas is as it should be. An app that a person has stopped is not."""
+    if unwell := [each for each in statuses if each not in _WELL]:
+        return unwell[0]
+    if "scaled_down" in statuses and "running" not in statuses:
+        return "scaled_down"
+    if any(app.name in state.stopped_apps for app in apps):
+        return "partly_stopped"
+    return "degraded" if has_trouble else "running"
+
+
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
     source = describe_source(state, name)
     if not apps:
         return _describe_empty_stack(state, name, source)
     files = find_files_secret(state, name)
-    stored_at_s = 0.0 if files is None else files.updated_at_s
+    stored_at_s, checkpoint = 0.0 if files is None else files.updated_at_s, state.last_deploys.get(name)
+    # The return from a failed deploy stores the earlier files again, and must not hide the failure.
+    failure = None if checkpoint is None else checkpoint.failure
+    stored_at_s = stored_at_s if failure is None else failure.began_at_s
     deployments = _list_last_deployments(state, apps, stored_at_s)
     ids = [each.id for each in deployments]
     deployed_at_s = max(stored_at_s, *(each.created_at_s for each in deployments), *(app.created_at_s for app in apps))
     new = [app for app in apps if app.created_at_s >= deployed_at_s]
     services = [app_item(state, app) for app in apps]
     statuses = [service.status for service in services]
-    is_stopped = "scaled_down" in statuses and "running" not in statuses
+    troubles = (describe_trouble(*each) for app in apps for each in list_lasting_troubles(state, app.name))
+    message = next(troubles, "")
+    routes = (route for app in apps for route in app.spec.routes if route.redirect is None)
     return StackDetail(
         name=name,
         apps=len(services),
         running_apps=statuses.count("running") + statuses.count("completed"),
-        status=next((each for each in statuses if each not in _WELL), "scaled_down" if is_stopped else "running"),
+        status=_decide_status(state, apps, statuses, has_trouble=bool(message)),
+        urls=[make_url(state, route) for route in islice(routes, _MOST_URLS)],
+        message=message,
+        protection=rate_protection(state, apps),
+        can_revert=checkpoint is not None and not checkpoint.is_spent,
         updated_at=format_utc(max(app.updated_at_s for app in apps)),
         services=services,
-        failed_updates=[short(app.name) for app in apps if app.failed_rollout in ids],
+        failed_updates=sorted(
+            {*(short(app.name) for app in apps if app.failed_rollout in ids), *(failure.names if failure else ())}
+        ),
         deployed_at=format_utc(deployed_at_s),
         deployment_ids=ids,
         source=source,

@@ -25,6 +25,7 @@ from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.key_parts import KeyParts
 from hivemind.observability import metrics
+from hivemind.orchestrator.dry_run import explain_homeless
 from membership import Membership
 from runtime.user_urls import UserUrls
 
@@ -83,6 +84,7 @@ def make_api_deps(
         unseal=keys.member_keys.unseal,
         join_token=join_token,
         render_metrics=figures.render,
+        explain_homeless=explain_homeless,
         plan_deploy=Planner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
         image_volumes=partial(image_volumes, core.engine, images.pulls),

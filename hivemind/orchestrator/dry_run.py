@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
-from consensus.commands import DeleteApp, DeployApp, PlaceTasks, RemoveTasks
+from consensus.commands import DeleteApp, DeployApp, PlaceTasks, RemoveTasks, RescheduleTasks
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
+from consensus.model.node import NodeStatus
 from consensus.outcomes import Deployed, Refusal, conflict
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.store.names import find_or_make_key
@@ -78,3 +79,19 @@ def _make_way(draft: Draft, spec: AppSpec) -> None:
         apply_command(draft, DeleteApp(name))
         for task in draft.state.list_app_tasks(name):
             draft.delete_task(task)
+
+
+def explain_homeless(state: State, node_id: str) -> dict[str, str]:
+    """Return why replicas of the node would find no other place if it were lost, by app. Their data does not count."""
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
+    draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
+    moving = [task for task in state.list_node_tasks(node_id) if task.wanted and not task.run and not task.bound_to]
+    apply_command(draft, RescheduleTasks([task.id for task in moving if not task.has_completed]))
+    after = draft.state
+    tasks = [
+        replace(each, demand=each.demand.hopeful()) for task, each in pending_tasks(after) if task.id not in state.tasks
+    ]
+    placements = (
+        one.placement for one in explain_all(take_snapshot(after, tasks, NodeMetrics(), ReservedCache()), tasks)
+    )
+    return {after.tasks[each.task_id].app: each.message for each in placements if each.node_id is None}

@@ -13,6 +13,7 @@ inventory    pure: compares the engine's volumes with the cluster's records
 uses         keeps a volume's data from being replaced while a container uses it
 turns        makes a container wait for others that write to the same volume
 data         usage, backup, restore and copy of this node's volumes; `results` has their values and errors
+browsing     lists, reads and writes single files of a volume
 update_snapshots  takes the snapshots that are due before an updated app starts, or its pre hook
 undo_copies  copies a volume in use before a dump or a deploy changes it
 pool_moves   moves volumes that have data into the storage pool

@@ -10,7 +10,7 @@ import os
 import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, ExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, cast
@@ -25,6 +25,7 @@ from consensus.queries.undo import describe_keeping
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
+from runtime.volumes import browsing
 from runtime.volumes.archive import contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.directories import copy_contents, replace_contents
@@ -45,7 +46,7 @@ from runtime.volumes.results import (
     VolumeUnsupported,
 )
 from runtime.volumes.sync_base import read_base, write_base
-from runtime.volumes.thread_streams import ThreadReader
+from runtime.volumes.thread_streams import ThreadReader, in_turn
 from runtime.volumes.undo_copies import UndoCopies
 
 log = structlog.get_logger()
@@ -55,6 +56,7 @@ _PATIENCE_S = 30.0
 """How long a move waits for a restore or a sync while its apps are stopped."""
 _POLL_S = 0.1
 _QUEUED_PIECES = 4
+_PIECE_BYTES = 64 << 10
 
 
 class VolumeData:
@@ -189,14 +191,53 @@ class VolumeData:
                 partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, keep=keep)
             )
 
-    async def _keep_before_sync(self, name: str, has_own_files: bool) -> str:
+    async def _keep_before_sync(self, name: str, has_own_files: bool, cause: str = "a deploy of its folder") -> str:
         found = await self._find(name)
         with self._engine_errors():
             lack = await self._undo_copies.explain_lack(found, is_load=False, is_routine=not has_own_files)
         if lack or (volume := self._provider.find(name)) is None:
             return f"the replaced files are not kept: {lack}"
-        await self.keep(name, "a deploy of its folder", is_sync=True)
+        await self.keep(name, cause, is_sync=True)
         return f"the data from before is kept {describe_keeping(self._provider.state(), volume)}"
+
+    async def list_files(self, name: str, path: str) -> browsing.Directory:
+        with self._reading(name), disk_errors(name):
+            directory = self._directory(name, await self._find(name))
+            return await trio.to_thread.run_sync(browsing.list_directory, directory, path)
+
+    @asynccontextmanager
+    async def read_file(self, name: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield the contents of a file in pieces, up to the size that it has now."""
+        with self._reading(name), disk_errors(name):
+            directory = self._directory(name, await self._find(name))
+            file = await trio.to_thread.run_sync(browsing.open_file, directory, path)
+
+        def read() -> Iterator[bytes]:
+            with disk_errors(name):
+                for left in range(os.fstat(file.fileno()).st_size, 0, -_PIECE_BYTES):
+                    yield file.read(min(left, _PIECE_BYTES))
+
+        with file:
+            async with aclosing(in_turn(read())) as pieces:
+                yield pieces
+
+    async def write_file(
+        self, name: str, path: str, pieces: AsyncIterator[bytes], *, version: str, in_place: bool
+    ) -> tuple[browsing.FileEntry, str]:
+        """Return the file as `browsing.write_file` does, and what has become of the one that it replaces."""
+        if self._provider.uses.is_replacing(name):
+            raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
+        remark = ""
+
+        def keep() -> None:
+            nonlocal remark
+            remark = trio.from_thread.run(self._keep_before_sync, name, False, f"the upload of {path[-100:]}")
+
+        with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
+            directory, read = self._directory(name, await self._find(name)), cast(IO[bytes], ThreadReader(pieces))
+            self._provider.uses.note_write(name)
+            write = partial(browsing.write_file, directory, path, read, version=version, in_place=in_place, keep=keep)
+            return await trio.to_thread.run_sync(write), remark
 
     async def report_reversion(self, name: str, evidence: str) -> None:
         """Tell the cluster that this node's disk went back to an earlier state, as volume `name` shows."""

@@ -14,6 +14,7 @@ from runtime.peers.responses import ErrorFamily
 from runtime.volumes.archive import PIECE_BYTES
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.browsing import Directory, FileEntry
 from runtime.volumes.data import VolumeData
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.results import (
@@ -86,6 +87,25 @@ class SyncRequest(Struct, frozen=True):
     dry_run: bool
 
 
+class FileRequest(Struct, frozen=True, omit_defaults=True):
+    """A path in the volume `name`. `version` and `in_place` are for writing; see `browsing.write_file`."""
+
+    name: str
+    path: str
+    version: str = ""
+    in_place: bool = False
+
+
+class WrittenFile(Struct, frozen=True):
+    """`remark` says what has become of the file that was replaced; "" if there was none."""
+
+    entry: FileEntry
+    remark: str
+
+
+LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_S, VOLUME_ERRORS)
+READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
+WRITE_FILE = declare_upload("volume.write_file", FileRequest, WrittenFile, VOLUME_ERRORS, ArchiveRefused)
 USAGE = Service("volume.usage", str, VolumeContents, _READ_TIMEOUT_S, VOLUME_ERRORS)
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
@@ -128,6 +148,13 @@ class VolumeGateway:
         nodes.serve_streaming(BACKUP, self._pack)
         nodes.serve_streaming(RESTORE, local.restore)
         nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))
+        nodes.serve(LIST_FILES, lambda request: local.list_files(request.name, request.path))
+        nodes.serve_streaming(READ_FILE, lambda request: local.read_file(request.name, request.path))
+        nodes.serve_streaming(WRITE_FILE, self._write_file)
+
+    async def _write_file(self, request: FileRequest, pieces: AsyncIterator[bytes]) -> WrittenFile:
+        name, path, version, in_place = request.name, request.path, request.version, request.in_place
+        return WrittenFile(*await self._local.write_file(name, path, pieces, version=version, in_place=in_place))
 
     def _pack(self, request: BackupRequest) -> Download:
         return self._local.backup(request.name, request.compression, moving=request.moving, kept=request.kept)
@@ -159,6 +186,14 @@ class VolumeGateway:
         The iterator raises VolumeError if the archive is incomplete.
         """
         return self._nodes.call_streaming(node_id, BACKUP, BackupRequest(name, compression, kept=kept))
+
+    def read_file(self, node_id: str, name: str, path: str) -> Download:
+        """Open a file of the volume, in pieces."""
+        return self._nodes.call_streaming(node_id, READ_FILE, FileRequest(name, path))
+
+    async def write_file(self, node_id: str, request: FileRequest, pieces: AsyncIterator[bytes]) -> WrittenFile:
+        """Create or replace a file of the volume, once all of `pieces` has been read."""
+        return await self._nodes.call_streaming(node_id, WRITE_FILE, request, pieces)
 
     def read_stored(self, node_id: str, schedule: str, backup: str) -> Download:
         """Open a stored backup of a schedule, which the node reads from the target and decrypts."""

@@ -95,7 +95,17 @@ class BackupStoreFailed(VolumeError):
     code: ClassVar[str] = "store"
 
 
+class PathMissing(VolumeError):
+    code: ClassVar[str] = "no_file"
+
+
+class PathRefused(VolumeError):
+    code: ClassVar[str] = "path"
+
+
 KINDS = (
+    PathMissing,
+    PathRefused,
     VolumeUnreachable,
     VolumeNotHere,
     VolumeUnsupported,

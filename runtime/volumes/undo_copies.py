@@ -44,7 +44,7 @@ class UndoCopies:
 
         Args:
             is_load: a database is about to load a dump, for which it may need its size once more.
-            is_routine: only files of earlier deploys are about to be replaced.
+            is_routine: only files of earlier deploys, or one that a person has chosen, are about to be replaced.
         """
         state, pool = self._provider.state(), self._provider.pool
         if not can_undo(state):
@@ -56,9 +56,7 @@ class UndoCopies:
             return ""
         size_bytes = (await trio.to_thread.run_sync(contents, Path(found.path))).size_bytes
         if is_routine and size_bytes > MOST_SYNCED_BYTES:
-            return (
-                f"it has {size_text(size_bytes)} and is not in the storage pool, and only deployed files are replaced"
-            )
+            return f"it has {size_text(size_bytes)} and is not in the storage pool, and only single files are replaced"
         disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure(Path(found.path))
         needed_bytes = size_bytes * (is_load + (not is_instant))
         if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:

@@ -47,6 +47,7 @@ from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
+from hivemind.orchestrator.dry_run import explain_homeless
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
 from runtime.container_access import (
     ContainerGone,
@@ -640,6 +641,7 @@ class World:
             certificates=Uploads(self.data_keys, self.clock),
             resolve_image=self.registry,
             plan_deploy=self._plan,
+            explain_homeless=explain_homeless,
             token_key=lambda: self.token_key,
             previous_token_key=lambda: self.previous_token_key,
             run_key=b"of runs",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import Any
 
 import trio
 
@@ -55,6 +56,9 @@ class FakeVolumes:
             send.send_nowait(piece)
         send.close()
         yield receive
+
+    def read_file(self, node_id: str, name: str, path: str) -> Any:
+        return self.backup(node_id, name, path)
 
     async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         data = b""

@@ -75,8 +75,8 @@ async def test_the_volumes_of_an_unknown_image_are_known_once_it_runs(world: Any
     (volume,) = (await admin.get("/volumes"))["volumes"]
     assert (volume["used_by"], volume["node_id"]) == ([task_id], "node-1")
     body = {"name": "db", "image": "postgres:18", "update_strategy": {"type": "blue-green"}}
-    replaced, warned = await warnings(admin, "PUT", "/apps/db", body)
-    assert warned == shown
+    assert "/rows" in shown
+    (replaced,) = await warnings(admin, "PUT", "/apps/db", body)
     assert replaced.startswith("update_strategy.type: blue-green does not hold")
 
 

@@ -361,7 +361,7 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
     stored = "v-20260101T030000Z-1.tar.zst"
     world.volumes.backups[seeded.key(seeded.schedule)] = {stored: b"archive"}
     for route in routes:
-        query = "?path=/data" if route.path.endswith("/files") else ""
+        query = "?path=/data" if route.path.endswith(("/files", "/file")) else ""
         path = seeded.path(route).replace("/backups/backup", f"/backups/{stored}")
         answer = await world.app.test_client().head(f"/api{path}{query}", headers=admin.headers)
         assert answer.status_code == 200, route.name

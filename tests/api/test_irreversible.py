@@ -42,6 +42,7 @@ TABLE = (
     Row((f"POST {ONE}/restore", "KeepForUndo", "RenewCopy"), "a snapshot or copy, or says why not", "volume undo"),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),
     Row((f"PUT {ONE}/sync",), "the volume from before a deploy that overwrites or removes files", "volume undo"),
+    Row((f"PUT {ONE}/file",), "the volume from before an upload that replaces a file", "volume undo"),
     Row((f"POST {ONE}/reset", "ResetVolume"), "the data on the absent node, without an end", "volume undo"),
     Row((f"POST {ONE}/undo", "UndoVolume"), "the data from before the undo", "volume undo"),
     Row(("POST /kept-copies/{copy_id}/restore", "RestoreKeptCopy"), "the replaced data, without an end", "volume undo"),

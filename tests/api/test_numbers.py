@@ -19,7 +19,7 @@ HARMLESS = {
         uid gid fs_group group_add version pinned revision to value chat_id""",
     "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit
         Defaults.cpu_limit memswap_limit oom_score_adj ulimits soft hard weight weights percentage steps completions
-        parallelism disk_size_gb monthly_cost_limit hourly_price sample_rate uses limit cpu_target tolerance""",
+        parallelism disk_size_gb monthly_cost_limit hourly_price sample_rate uses limit cpu_target tolerance hsts""",
     "only paces or ends work that can be repeated": """interval timeout timeout_seconds retries start_period
         healthy_threshold unhealthy_threshold max_attempts window backoff max_backoff backoff_limit retry_delay
         starting_deadline poll_interval session_timeout up_window down_window reschedule_after drain_timeout""",

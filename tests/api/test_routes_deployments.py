@@ -43,6 +43,7 @@ async def test_a_deployment_responds_as_in_the_api_reference(admin: Any, world: 
         "target_replicas": 3,
         "message": "Not executed yet",
         "awaits": None,
+        "app_name": "web",
     }
     assert await admin.send("POST", f"/deployments/{deployment_id}/execute") == (
         200,

@@ -39,6 +39,7 @@ async def scoped(world: Any, *permissions: tuple[str, str, str], name: str = "no
 
 OURS = ("*", "*", "namespace/ours")
 ROW_IN_BODY = {"/scale": 404, "/restart": 404, "/deployments": 404, "/volumes/delete": 404, "/backup-schedules": 400}
+ROW_IN_BODY["/domains/{domain}"] = 404
 """The statuses of routes whose body names a row, if there is none."""
 
 

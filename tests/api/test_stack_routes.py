@@ -270,6 +270,9 @@ _WRITTEN = {
     "timeout": ["90", "0.5", ".5", "10m"],
     "max_body": ["1000", "1_000", "10M"],
     **{name: ["true", "True", "yes", "On", "no", "OFF"] for name in ("exact", "keep_http", "strip_path", "sticky")},
+    "compress": ["true", "yes", "OFF"],
+    "hsts": ["180d", "0", "31536000"],
+    "probe": ["/health", "off", "'off'"],
 }
 """Spellings in YAML for each field of a route."""
 

@@ -44,6 +44,12 @@ def test_a_database_survives_a_drain_and_a_power_cut(site: Site) -> None:
     site.call("POST", maintenance, {"enable": False})
 
     site.wait_protected(load.database, writer)
+
+    def list_moving() -> set[str]:
+        fates = site.call("GET", f"/nodes/{site.cluster.node(writer).name}/survival")["fates"]
+        return {each["kind"] for each in fates if each["outcome"] == "moves"}
+
+    wait_until(lambda: list_moving() == {"app", "volume"}, WAIT_S, lambda: f"the forecast, not {list_moving()}")
     site.cut_power(writer)
     load.wait_rows(but=writer)
     assert load.settle("power cut", died=True).failover

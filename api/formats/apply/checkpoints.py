@@ -13,6 +13,7 @@ from api.formats.apply.stages import FirstStage, Stage
 from api.formats.apply.wanted import HOOK, Wanted
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
+from consensus.commands import SetStackCheckpoint
 from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
@@ -56,6 +57,15 @@ def make_checkpoint(
 
 def make_id() -> str:
     return secrets.token_hex(8)
+
+
+def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None) -> SetStackCheckpoint | None:
+    """Return the command that stores the checkpoint of a deploy. One that changes nothing still ends a failure."""
+    known = state.last_deploys.get(stack)
+    wanted = checkpoint or known
+    if wanted is not None and wanted.failure is not None:
+        wanted = None if wanted.is_spent else replace(wanted, failure=None)
+    return None if wanted == known else SetStackCheckpoint(stack, wanted)
 
 
 def list_names(planned: Sequence[Planned]) -> Names:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
-from api.formats.apply.checkpoints import make_checkpoint
+from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
 from api.formats.apply.ciphertext import note_ciphertext
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
 from api.formats.apply.fields import PlanFields
@@ -199,9 +199,8 @@ async def deploy(
                 first = None
         mark = partial(make_checkpoint, stage=stage, first=first, is_of_run=call.identity.run is not None)
         checkpoint = await trio.to_thread.run_sync(mark, state, namespace, now)
-        is_new = checkpoint not in (None, state.last_deploys.get(namespace))
         done = replace(
-            await carry_out(call, now, more, SetStackCheckpoint(namespace, checkpoint) if is_new else None),
+            await carry_out(call, now, more, plan_checkpoint(state, namespace, checkpoint)),
             deferred=[] if first is None else [_describe_object(each) for each in first.deferred],
             checkpoint=None if checkpoint is None else checkpoint.id,
         )
@@ -214,7 +213,7 @@ async def deploy(
         *warn_of_placement(call.state, specs),
         *warn_of_domain_ports(call, specs),
         *warn_of_host_mode(call.state, specs),
-        *await warn_of_loss(call, map(pins.pin_spec, wanted.apps.values())),
+        *await warn_of_loss(call, state, map(pins.pin_spec, wanted.apps.values())),
     ]
     of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
     return replace(done, warnings=[*map(str, wanted.notes), *done.warnings, *of_images, *ignored])

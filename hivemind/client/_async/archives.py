@@ -89,6 +89,22 @@ class AsyncArchiveMethods(AsyncOperations):
         answer = await self.upload(f"/volumes/{path_part(name)}/sync", pieces, dry_run=dry_run)
         return typed(answer.data, models.SyncReport)
 
+    def read_volume_file(self, name: str, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Read a file of a volume or a snapshot, piece by piece."""
+        return self.download(f"/volumes/{path_part(name)}/file?{_query(path)}")
+
+    async def write_volume_file(
+        self,
+        name: str,
+        path: str,
+        pieces: AsyncIterator[bytes],
+        *,
+        version: str | None = None,
+    ) -> models.UploadedFile:
+        """Create or replace a file of a volume; with `version`, only if the present file has it."""
+        answer = await self.upload(f"/volumes/{path_part(name)}/file?{_query(path)}", pieces, version=version)
+        return typed(answer.data, models.UploadedFile)
+
     def read_files(
         self,
         container_id: str,

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from hivemind.client import models
-from hivemind.client._async.operations import AsyncOperations
+from hivemind.client._async.operations import AsyncOperations, given
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.models import Page, Scalar
@@ -20,3 +20,10 @@ class AsyncDomainMethods(AsyncOperations):
     async def domain(self, domain: str) -> models.DomainDetail:
         """Get a domain with its routes, its certificate, and the nodes that answer it."""
         return typed(await self.get(f"/domains/{path_part(domain)}"), models.DomainDetail)
+
+    async def update_domain(
+        self, domain: str, *, maintenance: bool | None = None, page: str | None = None
+    ) -> models.DomainDetail:
+        """Begin or end the maintenance of a domain, or set its page, for all of its apps that you may see."""
+        body = given({"maintenance": maintenance, "page": page})
+        return typed(await self.patch(f"/domains/{path_part(domain)}", body), models.DomainDetail)

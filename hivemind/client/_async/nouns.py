@@ -33,7 +33,9 @@ from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
 from hivemind.client._async.stacks import AsyncStackMethods
+from hivemind.client._async.survival import AsyncSurvivalMethods
 from hivemind.client._async.tenants import AsyncTenantMethods
+from hivemind.client._async.volume_files import AsyncVolumeFileMethods
 from hivemind.client._async.volumes import AsyncVolumeMethods
 
 
@@ -54,6 +56,8 @@ class AsyncNounMethods(
     AsyncNetworkPolicyMethods,
     AsyncSecurityMethods,
     AsyncVolumeMethods,
+    AsyncVolumeFileMethods,
+    AsyncSurvivalMethods,
     AsyncBackupMethods,
     AsyncSecretMethods,
     AsyncConfigFileMethods,

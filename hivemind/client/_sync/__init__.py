@@ -37,4 +37,6 @@ services.py          services
 stacks.py            stacks; git_stacks.py: their repositories
 tenants.py           tenants
 volumes.py           volumes
+survival.py          what stops if a machine dies
+volume_files.py      the directories of volumes
 """

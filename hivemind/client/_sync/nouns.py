@@ -33,7 +33,9 @@ from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
 from hivemind.client._sync.stacks import SyncStackMethods
+from hivemind.client._sync.survival import SyncSurvivalMethods
 from hivemind.client._sync.tenants import SyncTenantMethods
+from hivemind.client._sync.volume_files import SyncVolumeFileMethods
 from hivemind.client._sync.volumes import SyncVolumeMethods
 
 
@@ -54,6 +56,8 @@ class SyncNounMethods(
     SyncNetworkPolicyMethods,
     SyncSecurityMethods,
     SyncVolumeMethods,
+    SyncVolumeFileMethods,
+    SyncSurvivalMethods,
     SyncBackupMethods,
     SyncSecretMethods,
     SyncConfigFileMethods,

@@ -33,7 +33,9 @@ previews       previews
 secrets        secrets
 security       scans of images, and security policies
 stacks         stacks
+survival       survival
 tenants        tenants
+volume_files   volume files
 volumes        volumes
 """
 
@@ -292,12 +294,21 @@ from hivemind.client.models.stacks import (
     StackRun,
     StackSource,
 )
+from hivemind.client.models.survival import (
+    Fate,
+    Survival,
+)
 from hivemind.client.models.tenants import (
     Tenant,
     TenantDetail,
     TenantMessage,
     TenantNamespace,
     TenantUsage,
+)
+from hivemind.client.models.volume_files import (
+    UploadedFile,
+    VolumeDirectory,
+    VolumeFile,
 )
 from hivemind.client.models.volumes import (
     KeptCopy,
@@ -366,6 +377,7 @@ __all__ = [
     "FailedMove",
     "FailedReplica",
     "FailingPart",
+    "Fate",
     "FieldChange",
     "Finding",
     "FloatingAddress",
@@ -484,6 +496,7 @@ __all__ = [
     "StackSource",
     "Stats",
     "StoredBackup",
+    "Survival",
     "SyncReport",
     "Taint",
     "Tenant",
@@ -498,12 +511,15 @@ __all__ = [
     "UnwantedManifests",
     "Updated",
     "Upgrade",
+    "UploadedFile",
     "UsageSum",
     "User",
     "Version",
     "Volume",
     "VolumeCopy",
     "VolumeData",
+    "VolumeDirectory",
+    "VolumeFile",
     "VolumeUsage",
     "Vulnerability",
     "Webhook",

@@ -450,6 +450,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True):
     message: str
     failed_replicas: list[FailedReplica] = field(default_factory=list)
     awaits: str | None = None
+    app_name: str = ""
 
 
 class Updated(Struct, frozen=True, kw_only=True):

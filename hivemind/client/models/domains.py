@@ -32,7 +32,10 @@ class Domain(Struct, frozen=True, kw_only=True):
         url: the shortest address that the domain answers.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        answering_nodes: how many nodes answer it, of `nodes`; 0 while none of its apps has a replica that serves.
+        status: ``online`` if nodes were seen to answer it, and nothing is wrong; ``degraded`` if a node cannot, or some
+            responses fail or are slow; ``offline`` if no node answers it; ``maintenance``; ``unknown`` until the first
+            response.
+        answering_nodes: how many nodes were seen to answer it, of `nodes`.
         message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
             well.
     """
@@ -45,6 +48,7 @@ class Domain(Struct, frozen=True, kw_only=True):
     answering_nodes: int
     nodes: int
     message: str
+    status: str = ""
 
 
 class DomainNode(Struct, frozen=True, kw_only=True):
@@ -73,7 +77,11 @@ class DomainRoute(Struct, frozen=True, kw_only=True):
 
 
 class DomainDetail(Struct, frozen=True, kw_only=True):
-    """A domain with its routes and all nodes."""
+    """A domain with its routes and all nodes.
+
+    Attributes:
+        page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+    """
 
     name: str
     namespace: str
@@ -83,5 +91,8 @@ class DomainDetail(Struct, frozen=True, kw_only=True):
     answering_nodes: int
     nodes: int
     message: str
+    status: str = ""
     routes: list[DomainRoute]
     by_node: list[DomainNode]
+    maintenance: bool = False
+    page: str = ""

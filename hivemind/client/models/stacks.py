@@ -110,12 +110,18 @@ class Stack(Struct, frozen=True, kw_only=True):
     """A stack. Its objects are in the namespace of its name.
 
     Attributes:
-        status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
-            Stopped apps count only if no app runs: then it is ``scaled_down``. A stack from a repository without apps
-            is ``deploying``, ``failed`` or ``empty``, by its last run.
+        status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not. It
+            is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the responses
+            of its domains fail or are slow. A stack from a repository without apps is ``deploying``, ``failed`` or
+            ``empty``, by its last run.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         source: the git repository that it follows; null if it follows none.
+        urls: the addresses of its routes, without redirects; at most ten.
+        message: why its domains fail; "" if they do not.
+        protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
+            ``copies_and_backups``; ``stateless`` if it has no data on nodes.
+        deployed_at: when the last deploy began that changed its files, or created or updated an app.
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
         checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
@@ -128,7 +134,10 @@ class Stack(Struct, frozen=True, kw_only=True):
     updated_at: datetime
     failed_updates: list[str] = field(default_factory=list)
     source: StackSource | None = None
-    message: str
+    urls: list[str] = field(default_factory=list)
+    message: str = ""
+    protection: str = ""
+    deployed_at: datetime | None = None
     objects: list[DeployedObject]
     warnings: list[str]
     deferred: list[DeployedObject] = field(default_factory=list)
@@ -139,7 +148,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     """A stack with its apps, by name.
 
     Attributes:
-        deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        can_revert: whether its last deploy can be taken back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
     """
@@ -151,8 +160,12 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     updated_at: datetime
     failed_updates: list[str] = field(default_factory=list)
     source: StackSource | None = None
-    services: list[App]
+    urls: list[str] = field(default_factory=list)
+    message: str = ""
+    protection: str = ""
     deployed_at: datetime | None = None
+    services: list[App]
+    can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)
     watched_apps: list[str] = field(default_factory=list)
 

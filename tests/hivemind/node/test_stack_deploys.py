@@ -47,10 +47,13 @@ async def deploy(tmp_path, monkeypatch):
     progress = Progress(run, SimpleNamespace(logs=logs, report=world.propose))
     monkeypatch.setattr(stack_deploys, "Backoff", lambda **_: Backoff(first_s=0.001, last_s=0.001))
 
+    async def is_superseded():
+        raise AssertionError("nothing was pushed")
+
     async def run_script(script):
         monkeypatch.setattr(stack_deploys, "COMMAND", ("/bin/sh", "-c", script))
         deploys = stack_deploys.StackDeploys(world.fsm, lambda namespace, name: SECRETS[name])
-        await deploys.deploy(pipeline, run, tmp_path / "source", progress)
+        await deploys.deploy(pipeline, run, tmp_path / "source", progress, is_superseded)
         return (await logs.read(run_id, 0)).lines
 
     return run_script

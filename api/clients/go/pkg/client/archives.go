@@ -53,6 +53,19 @@ func (c *Client) SyncVolume(ctx context.Context, name string, archive io.Reader,
 	return &report, c.upload(ctx, "/volumes/"+part(name)+"/sync", query, archive, &report)
 }
 
+// ReadVolumeFile reads a file of a volume or a snapshot. The caller must close it.
+func (c *Client) ReadVolumeFile(ctx context.Context, name, path string) (io.ReadCloser, error) {
+	_, body, err := c.open(ctx, c.server(), "/volumes/"+part(name)+"/file", url.Values{"path": {path}})
+	return body, err
+}
+
+// WriteVolumeFile creates or replaces a file of a volume. If version is not empty, the present file must have it.
+func (c *Client) WriteVolumeFile(ctx context.Context, name, path, version string, contents io.Reader) (*types.UploadedFile, error) {
+	var file types.UploadedFile
+	query := url.Values{"path": {path}, "version": {version}}
+	return &file, c.upload(ctx, "/volumes/"+part(name)+"/file", query, contents, &file)
+}
+
 // CopyFrom reads a file or directory of a container as a tar archive. Reading fails if it is incomplete. The caller must
 // close it.
 func (c *Client) CopyFrom(ctx context.Context, containerID, path string) (io.ReadCloser, error) {

@@ -17,3 +17,14 @@ func (c *Client) Domains(ctx context.Context, query Query) (*Page[types.Domain],
 func (c *Client) Domain(ctx context.Context, domain string) (*types.DomainDetail, error) {
 	return one[types.DomainDetail](ctx, c, get, "/domains/"+part(domain), nil)
 }
+
+// UpdateDomain begins or end the maintenance of a domain, or set its page, for all of its apps that you may see.
+func (c *Client) UpdateDomain(
+	ctx context.Context, domain string, maintenance bool, page string,
+) (*types.DomainDetail, error) {
+	body := struct {
+		Maintenance bool   `json:"maintenance,omitempty"`
+		Page        string `json:"page,omitempty"`
+	}{maintenance, page}
+	return one[types.DomainDetail](ctx, c, patch, "/domains/"+part(domain), body)
+}

@@ -646,6 +646,13 @@ type HttpRoute struct {
 	Sticky bool `json:"sticky,omitempty"`
 	// Login: clients must log in first. Replicas get the user's name in the header Remote-User.
 	Login *RouteLogin `json:"login,omitempty"`
+	// Compress: compress text with gzip, for clients that accept it, unless the replica has done so.
+	Compress bool `json:"compress,omitempty"`
+	// Hsts: how long browsers use only HTTPS for the domain after a visit, such as 180d. 0s takes that back.
+	Hsts Quantity `json:"hsts,omitempty"`
+	// Probe: the path that each node requests now and then to see whether the route works, by default Path. off leaves
+	// only the requests of visitors.
+	Probe string `json:"probe,omitempty"`
 
 	rest string // of a newer server
 }

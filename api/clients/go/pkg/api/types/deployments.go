@@ -101,6 +101,7 @@ type DeploymentProgress struct {
 	// Awaits: promotion or winner while it waits for that decision of a user; otherwise null.
 	Awaits         string           `json:"awaits"`
 	FailedReplicas *[]FailedReplica `json:"failed_replicas"`
+	AppName        string           `json:"app_name"`
 }
 
 // UpdateResult is the deployment that carries out an update.

@@ -15,12 +15,15 @@ type Domain struct {
 	Apps []string `json:"apps"`
 	// Certificate: null for plain HTTP.
 	Certificate *DomainCertificate `json:"certificate"`
-	// AnsweringNodes: how many nodes answer it, of Nodes; 0 while none of its apps has a replica that serves.
+	// AnsweringNodes: how many nodes were seen to answer it, of Nodes.
 	AnsweringNodes int `json:"answering_nodes"`
 	Nodes          int `json:"nodes"`
 	// Message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
 	// well.
 	Message string `json:"message"`
+	// Status: online if nodes were seen to answer it, and nothing is wrong; degraded if a node cannot, or some
+	// responses fail or are slow; offline if no node answers it; maintenance; unknown until the first response.
+	Status string `json:"status"`
 }
 
 // DomainCertificate is the certificate of a domain.
@@ -44,8 +47,12 @@ type DomainDetail struct {
 	AnsweringNodes int                `json:"answering_nodes"`
 	Nodes          int                `json:"nodes"`
 	Message        string             `json:"message"`
+	Status         string             `json:"status"`
 	Routes         []DomainRoute      `json:"routes"`
 	ByNode         []DomainNode       `json:"by_node"`
+	Maintenance    bool               `json:"maintenance"`
+	// Page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+	Page string `json:"page"`
 }
 
 // DomainRoute is a route of a domain.

@@ -10,15 +10,24 @@ type Stack struct {
 	Apps *int   `json:"apps,omitempty"`
 	// RunningApps: the number of apps that run or have ended well.
 	RunningApps *int `json:"running_apps,omitempty"`
-	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. Stopped
-	// apps count only if no app runs: then it is scaled_down. A stack from a repository without apps is deploying,
-	// failed or empty, by its last run.
+	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. It is
+	// scaled_down if all are stopped, partly_stopped if some are, and degraded while the responses of its domains fail
+	// or are slow. A stack from a repository without apps is deploying, failed or empty, by its last run.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
 	FailedUpdates []string `json:"failed_updates,omitempty"`
 	// Source: the files that it was read from. The cluster keeps them for the next change, encrypted.
 	Source *StackSource `json:"source,omitempty"`
+	// Urls: the addresses of its routes, without redirects; at most ten.
+	Urls []string `json:"urls,omitempty"`
+	// Message: why its domains fail; "" if they do not.
+	Message string `json:"message,omitempty"`
+	// Protection: what all its data has against the loss of a machine: none, backups, copies or copies_and_backups;
+	// stateless if it has no data on nodes.
+	Protection string `json:"protection,omitempty"`
+	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
+	DeployedAt *time.Time `json:"deployed_at,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
@@ -31,7 +40,6 @@ type Stack struct {
 	// Stage: with first, the deletions, and the moves of domains and ports between apps, are left for the same request
 	// with last, which you send when the apps are healthy. By default, all changes are made at once.
 	Stage   string           `json:"stage,omitempty"`
-	Message string           `json:"message,omitempty"`
 	Objects []DeployedObject `json:"objects,omitempty"`
 	// Warnings: what the stack does otherwise than its author may expect.
 	Warnings []string `json:"warnings,omitempty"`
@@ -128,9 +136,13 @@ type StackDetail struct {
 	UpdatedAt     time.Time    `json:"updated_at"`
 	FailedUpdates []string     `json:"failed_updates"`
 	Source        *StackSource `json:"source"`
+	Urls          []string     `json:"urls"`
+	Message       string       `json:"message"`
+	Protection    string       `json:"protection"`
+	DeployedAt    *time.Time   `json:"deployed_at"`
 	Services      []App        `json:"services"`
-	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
-	DeployedAt *time.Time `json:"deployed_at"`
+	// CanRevert: whether its last deploy can be taken back.
+	CanRevert bool `json:"can_revert"`
 	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.
 	DeploymentIDs []string `json:"deployment_ids"`
 	// WatchedApps: the apps that the last deploy created, until they have run long enough to count as working.

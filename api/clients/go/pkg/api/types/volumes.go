@@ -74,9 +74,9 @@ type VolumeCopy struct {
 	Zone string `json:"zone"`
 	// Role: writer or copy.
 	Role string `json:"role"`
-	// State: the writer is writing, or its data is missing. A copy is ready, late if its lag is above max_loss, syncing
-	// until it has all data of the present writer, or unknown if its node did not answer. Both are unreachable while
-	// their node is away.
+	// State: the writer is writing, its data is missing, or without a leader it is unknown whether it is fenced. A copy
+	// is ready, late if its lag is above max_loss, syncing until it has all data of the present writer, or unknown if
+	// its node did not answer. Both are unreachable while their node is away.
 	State string `json:"state"`
 	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
 	LagS *float64 `json:"lag_s"`

@@ -1,0 +1,81 @@
+"""What stops if a machine dies: for a stack, and for a node."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+import trio
+
+from api.dispatch.call import Call
+from api.http.responses import Response
+from api.resources.names import get_read_need
+from api.resources.route import Route
+from api.routes.stacks import require_visible_apps
+from api.views.replication import ReplicationView, make_replication
+from api.views.survival import Fate, MachineLoss, Survival, list_holders, sum_up
+from consensus.model.app import App
+from consensus.model.volume import Volume
+from consensus.rights.access import Access
+from consensus.store import lookups
+
+
+async def _judge(
+    call: Call, node_ids: Collection[str], apps: Sequence[App], volumes: Sequence[Volume] = ()
+) -> Survival:
+    context, voters = call.read_context, call.deps.cluster.voters
+    state, sees_volumes = context.state, call.identity.reach(get_read_need("volumes"))
+    homeless = await trio.to_thread.run_sync(
+        lambda: {each: call.deps.explain_homeless(state, each) for each in node_ids}
+    )
+
+    def find_copies(volume: Volume) -> ReplicationView | None:
+        return make_replication(state, volume, context.volume_users, context.mirrors.read, with_zones=False)
+
+    def list_fates() -> Iterator[Fate]:
+        for number, node_id in enumerate(sorted(node_ids)):
+            loss = MachineLoss(state, node_id, voters=voters, homeless=homeless[node_id], find_copies=find_copies)
+            fates = loss.list_fates(apps, volumes)
+            yield from (each for each in fates if each.kind != "volume" or sees_volumes.holds(each.namespace))
+            # It is the same for each node.
+            if number == 0 and any(app.spec.routes for app in apps):
+                yield loss.judge_domains()
+
+    fates = list(list_fates())
+    return sum_up(list(list_fates()) if await context.ask_nodes() else fates)
+
+
+async def get_stack_survival(call: Call) -> Response:
+    """Get what becomes of a stack if a machine with its replicas or its data dies, for each such machine."""
+    apps = require_visible_apps(call)
+    return Response(await _judge(call, list_holders(call.state, apps), apps))
+
+
+async def get_node_survival(call: Call) -> Response:
+    """Get what becomes of the apps and volumes that you may see if this node's machine dies."""
+    state, node = call.state, call.require_row(call.state.nodes, "node_id", "node")
+    sees_apps = call.identity.reach(get_read_need("apps"))
+    apps = (state.apps.get(name) for name in sorted({task.app for task in state.list_node_tasks(node.id)}))
+    volumes = (state.volumes[name] for name in state.find(lookups.VOLUMES_BY_NODE, node.id))
+    visible = [app for app in apps if app is not None and sees_apps.holds(app.spec.namespace)]
+    return Response(
+        await _judge(call, [node.id], visible, [each for each in volumes if each.is_bound and not each.snapshot])
+    )
+
+
+ROUTES = (
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/survival",
+        access=Access.SELF,
+        handler=get_stack_survival,
+        answer=Survival,
+    ),
+    Route(
+        method="GET",
+        path="/nodes/{node_id}/survival",
+        access=Access.VIEW,
+        permission="nodes:read",
+        handler=get_node_survival,
+        answer=Survival,
+    ),
+)

@@ -1,0 +1,149 @@
+"""Single files of local volumes and their snapshots: list, download, upload. They need the rights of a backup."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from api.dispatch.call import Call
+from api.http.byte_body import Archive
+from api.http.errors import Conflict
+from api.http.parameter import Parameter
+from api.http.responses import Response, Stream
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes.volume_data import find_local, require_node_id
+from consensus.encoding.timestamp import format_utc
+from consensus.model.volume import Volume
+from consensus.rights.access import Access
+from runtime.volumes.browsing import FileEntry, split_path
+from runtime.volumes.gateway import LIST_FILES, FileRequest
+
+_BYTES = "application/octet-stream"
+_LAST_S = 253402300799.0
+"""The end of the year 9999. Containers can give their files any time."""
+
+
+class VolumeFile(Struct, frozen=True, kw_only=True):
+    """A file in a volume.
+
+    Attributes:
+        size: in bytes.
+        version: changes with the file. An upload that names it fails if the file has changed since.
+        target: of a link; links are never followed.
+    """
+
+    name: str
+    type: Literal["file", "directory", "link", "other"]
+    size: int
+    modified_at: str
+    version: str
+    target: str
+
+
+class VolumeDirectory(Struct, frozen=True, kw_only=True):
+    """A directory of a volume. `files` has at most 5,000 of `total`: the directories first, then by name."""
+
+    path: str
+    files: list[VolumeFile]
+    total: int
+
+
+class UploadedFile(Struct, frozen=True, kw_only=True):
+    """The file after an upload. `message` says whether the data from before is kept."""
+
+    file: VolumeFile
+    message: str
+
+
+def _describe(entry: FileEntry) -> VolumeFile:
+    modified_at = format_utc(min(max(entry.modified_s, 0.0), _LAST_S))
+    return VolumeFile(
+        name=entry.name,
+        type=entry.type,
+        size=entry.size,
+        modified_at=modified_at,
+        version=entry.version,
+        target=entry.target,
+    )
+
+
+def _read_path(call: Call, parameter: str = "path") -> str:
+    return "/" + "/".join(split_path(call.query.text(parameter) or "/"))
+
+
+async def list_volume_files(call: Call) -> Response:
+    """List a directory of a volume or a snapshot."""
+    volume, path = find_local(call), _read_path(call, "directory")
+    found = await call.deps.nodes.call(require_node_id(volume), LIST_FILES, FileRequest(volume.name, path))
+    return Response(VolumeDirectory(path=path, files=list(map(_describe, found.entries)), total=found.total))
+
+
+async def download_volume_file(call: Call) -> Stream:
+    """Read a file of a volume or a snapshot."""
+    volume, path = find_local(call), _read_path(call)
+    pieces = call.deps.volumes.read_file(require_node_id(volume), volume.name, path)
+    call.note(f"read {path}")
+    return Stream(Archive(pieces, call.services.closing), _BYTES)
+
+
+async def upload_volume_file(call: Call) -> Response:
+    """Create or replace a file of a volume, which containers may use. The body is the file's contents."""
+    volume, path = find_local(call), _read_path(call)
+    if volume.snapshot:
+        raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
+    request = FileRequest(volume.name, path, call.query.text("version") or "", _is_mounted_alone(call, volume, path))
+    done = await call.deps.volumes.write_file(require_node_id(volume), request, call.pieces)
+    call.note(f"wrote {path}")
+    message = f"{path} was replaced; {done.remark}" if done.remark else f"{path} was created"
+    return Response(UploadedFile(file=_describe(done.entry), message=message))
+
+
+def _is_mounted_alone(call: Call, volume: Volume, path: str) -> bool:
+    tasks = map(call.state.tasks.get, call.read_context.volume_users.get(volume.name, ()))
+    mounts = (mount for task in tasks if task is not None for mount in call.state.resolve_spec(task).all_volumes)
+    return any(each.name == volume.name and split_path(each.sub_path or "") == split_path(path) for each in mounts)
+
+
+_VOLUME = Subject("volumes", "volume_name")
+_PATH = Parameter("path", description="from the volume's root, such as /conf/app.ini")
+_VERSION = Parameter(
+    "version", description="the version that the present file must have; none if there must be no file"
+)
+ROUTES = (
+    Route(
+        method="GET",
+        path="/volumes/{volume_name}/files",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=list_volume_files,
+        owner=_VOLUME,
+        parameters=(Parameter("directory", description="from the volume's root, which is the default"),),
+        answer=VolumeDirectory,
+    ),
+    Route(
+        method="GET",
+        path="/volumes/{volume_name}/file",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=download_volume_file,
+        owner=_VOLUME,
+        parameters=(_PATH,),
+        media_type=_BYTES,
+        batchable=False,
+    ),
+    Route(
+        method="PUT",
+        path="/volumes/{volume_name}/file",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=upload_volume_file,
+        owner=_VOLUME,
+        parameters=(_PATH, _VERSION),
+        upload=True,
+        answer=UploadedFile,
+        batchable=False,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,233 @@
+"""What stops if a machine dies: for the cluster, for domains, and for each app and volume on it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.replication import ReplicationView
+from consensus.encoding.timestamp import format_utc
+from consensus.model.app import App
+from consensus.model.backup import BackupSchedule, DirectoryTarget
+from consensus.model.namespace import in_command, short
+from consensus.model.node import NodeStatus
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.queries.protection import find_best_schedule, list_app_volumes, list_data_volumes
+from consensus.store import lookups
+from consensus.store.anonymous_volumes import list_anonymous_mounts
+from consensus.store.state import State
+
+Outcome = Literal["lost", "waits", "unknown", "moves", "survives"]
+"""From the worst to the best."""
+_ORDER: Sequence[Outcome] = ("lost", "waits", "unknown", "moves", "survives")
+_ADD_NODES = "run at least three nodes; `hivemind node add` adds one"
+
+
+class Fate(Struct, frozen=True, kw_only=True):
+    """What becomes of one thing if one machine dies for good.
+
+    Attributes:
+        name: bare; "" for the cluster and for the domains.
+        outcome: it ``survives`` without a gap; ``moves`` to another node by itself; ``waits`` for the machine or for a
+            person; is ``lost``, at least since its last backup; or the cluster cannot tell, which is ``unknown``.
+        remedy: the one change that closes the gap; "" if there is none.
+        backed_up_at: when the last good backup of a volume began.
+        verified_at: when a backup of it was last read back and found whole.
+    """
+
+    node_id: str
+    kind: Literal["cluster", "domains", "app", "volume"]
+    name: str = ""
+    namespace: str | None = None
+    outcome: Outcome
+    message: str
+    remedy: str = ""
+    backed_up_at: str | None = None
+    verified_at: str | None = None
+
+
+class Survival(Struct, frozen=True, kw_only=True):
+    """What stops if a machine dies, the worst first. `outcome` is the worst one, and ``survives`` if there is none."""
+
+    outcome: Outcome
+    fates: list[Fate]
+
+
+def sum_up(fates: Sequence[Fate]) -> Survival:
+    ordered = sorted(fates, key=lambda each: (_ORDER.index(each.outcome), each.node_id))
+    return Survival(outcome=ordered[0].outcome if ordered else "survives", fates=ordered)
+
+
+def list_holders(state: State, apps: Sequence[App]) -> set[str]:
+    """Return the nodes with replicas or data of the apps."""
+    of_tasks = {task.node_id for app in apps for task in state.list_app_tasks(app.name) if _is_replica(task)}
+    of_volumes = {volume.node_id for app in apps for volume in list_app_volumes(state, app)}
+    return {node_id for node_id in of_tasks | of_volumes if node_id is not None and node_id in state.nodes}
+
+
+def _is_replica(task: Task) -> bool:
+    return task.wanted and not task.run and not task.has_completed
+
+
+class MachineLoss:
+    """Judges the loss of the node `node_id`.
+
+    Args:
+        voters: the ids of the voting nodes.
+        homeless: why replicas would find no other node, by app.
+        find_copies: returns the copies of a volume, if it has any.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        node_id: str,
+        *,
+        voters: Sequence[str],
+        homeless: Mapping[str, str],
+        find_copies: Callable[[Volume], ReplicationView | None],
+    ) -> None:
+        self._state = state
+        self._node_id = node_id
+        self._homeless = homeless
+        self._find_copies = find_copies
+        self._others = {node.id for node in state.nodes.values() if node.status is NodeStatus.READY} - {node_id}
+        self.keeps_quorum = 2 * len(self._others.intersection(voters)) > len(voters)
+
+    def list_fates(self, apps: Sequence[App], volumes: Sequence[Volume] = ()) -> Iterator[Fate]:
+        """Yield the fates of the apps' replicas and data on the node, and of further `volumes` there."""
+        if not self.keeps_quorum:
+            message = "the cluster has no leader without it, so nothing is moved, deployed or renewed"
+            yield Fate(node_id=self._node_id, kind="cluster", outcome="waits", message=message, remedy=_ADD_NODES)
+        data = {
+            each.name: each for each in (*volumes, *(v for app in apps for v in list_app_volumes(self._state, app)))
+        }
+        yield from (self._judge_volume(each) for _, each in sorted(data.items()) if each.node_id == self._node_id)
+        yield from filter(None, map(self._judge_app, apps))
+
+    def judge_domains(self) -> Fate:
+        """The cluster does not know to which nodes the DNS records lead."""
+        outcome: Outcome = "unknown"
+        message = "the other nodes answer all domains, but only visitors whom DNS leads to them"
+        remedy = "give each domain a record for each node, or one for a floating address: `hivemind help domains`"
+        others = [self._state.nodes[node_id] for node_id in self._others]
+        floating = [
+            row.address
+            for row in self._state.addresses.values()
+            if not row.suspended and any(row.node_selector.items() <= node.labels.items() for node in others)
+        ]
+        if not others:
+            outcome, message, remedy = "waits", "no other node answers the domains", _ADD_NODES
+        elif floating:
+            outcome, message, remedy = "moves", f"domains that lead to {min(floating)} move with that address", ""
+        return Fate(node_id=self._node_id, kind="domains", outcome=outcome, message=message, remedy=remedy)
+
+    def _judge_app(self, app: App) -> Fate | None:
+        tasks = [task for task in self._state.list_app_tasks(app.name) if _is_replica(task)]
+        here = [task for task in tasks if task.node_id == self._node_id]
+        if not here:
+            return None
+        serving = sum(task.node_id != self._node_id and self._state.serves(task) for task in tasks)
+        outcome, message, remedy = self._judge_move(app, here[0])
+        if serving:
+            outcome, message, remedy = "survives", f"{serving} of its {len(tasks)} replicas go on at other nodes", ""
+        return Fate(
+            node_id=self._node_id,
+            kind="app",
+            name=short(app.name),
+            namespace=app.spec.namespace,
+            outcome=outcome,
+            message=message,
+            remedy=remedy,
+        )
+
+    def _judge_move(self, app: App, task: Task) -> tuple[Outcome, str, str]:
+        """Return the outcome, the message and the remedy for a replica that has no other beside it."""
+        state, argument = self._state, in_command(app.name, app.spec.namespace)
+        anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}
+        mounted = (state.volumes.get(mount.name) for mount in state.resolve_spec(task).all_volumes)
+        tied = [each for each in mounted if each is not None and each.is_bound and each.name not in anonymous]
+        stuck = next((each for each in tied if not self._fails_over(each)), None)
+        if stuck is not None:
+            return "waits", f"it waits for its data in volume {short(stuck.name)}", self._advise_copies(stuck)
+        if not self.keeps_quorum:
+            return "waits", "it is not moved without a leader", _ADD_NODES
+        if tied:
+            return "moves", "it starts on the node with the copy of its data, in about 15 s", ""
+        if app.spec.is_global or app.spec.keep_lost:
+            why = "it runs on no other node" if app.spec.is_global else "it must never run twice (`keep_lost`)"
+            return "waits", why, f"run it on a second node, too: `hivemind app info {argument}` shows where it may run"
+        if obstacle := self._homeless.get(app.name) if not anonymous else "":
+            return "waits", f"it finds no other place: {obstacle}", "add a node that fits, or let it ask for less"
+        if list_data_volumes(state, task):
+            return "moves", "after some minutes it starts on another node, without its anonymous volumes", ""
+        return (
+            "moves",
+            "it starts on another node within seconds",
+            f"run two replicas, for no gap at all: `hivemind scale {argument} 2`",
+        )
+
+    def _fails_over(self, volume: Volume) -> bool:
+        copies = self._find_copies(volume)
+        return copies is not None and copies.auto_failover and self.keeps_quorum
+
+    def _is_named(self, volume: Volume) -> bool:
+        """Return whether it is a local volume that no replica has as an anonymous one."""
+        return volume.type == "local" and not self._state.get_members(lookups.APP_VOLUMES_BY_VOLUME, volume.name)
+
+    def _advise_copies(self, volume: Volume) -> str:
+        argument, copies = in_command(volume.name, volume.namespace), self._find_copies(volume)
+        if not self._is_named(volume):
+            return "keep the data in a named volume, which can have copies and backups"
+        if len(self._others) < 2 or not self.keeps_quorum:
+            return _ADD_NODES
+        if copies is None or copies.wanted == 1:
+            return f"give it a copy on another node: `hivemind volume update {argument} --copies 2`"
+        return f"mend what keeps it from failing over: {copies.manual_because}; see `hivemind volume info {argument}`"
+
+    def _judge_volume(self, volume: Volume) -> Fate:
+        copies, schedule = self._find_copies(volume), find_best_schedule(self._state, volume.name)
+        good = None if schedule is None else schedule.last_good
+        verified = None if schedule is None else schedule.last_verification
+        backups = self._advise_backups(volume, schedule)
+        outcome: Outcome
+        if copies is not None and self._fails_over(volume):
+            outcome, remedy = "moves", backups
+            message = f"a copy takes over, and lacks at most the last {copies.max_loss:g} s"
+        elif copies is not None and any(
+            each.role == "copy" and each.state in ("ready", "late") for each in copies.copies
+        ):
+            outcome, remedy = "waits", self._advise_copies(volume)
+            message = f"a copy has the data, but must be promoted: {copies.manual_because or 'there is no leader'}"
+        else:
+            outcome = "lost"
+            remedy = backups if good is None and len(self._others) < 2 else self._advise_copies(volume)
+            message = "all its data is lost" if good is None else "all that was written since its last backup is lost"
+            if good is not None and schedule is not None and isinstance(schedule.spec.target, DirectoryTarget):
+                message += f", and so are the backups, unless {schedule.spec.target.path} is on another machine"
+        return Fate(
+            node_id=self._node_id,
+            kind="volume",
+            name=short(volume.name),
+            namespace=volume.namespace,
+            outcome=outcome,
+            message=message,
+            remedy=remedy,
+            backed_up_at=None if good is None else format_utc(good.started_at_s),
+            verified_at=None if verified is None or verified.error else format_utc(verified.ended_at_s),
+        )
+
+    def _advise_backups(self, volume: Volume, schedule: BackupSchedule | None) -> str:
+        """Copies do not help against a deleted table, so a volume with copies needs backups, too."""
+        if not self._is_named(volume):
+            return self._advise_copies(volume)
+        if schedule is None:
+            return "give it a backup schedule: `hivemind help volume-backups`"
+        argument = in_command(schedule.name, volume.namespace)
+        if schedule.last_good is None:
+            return f"make its first backup: `hivemind volume backup-schedule run {argument}`"
+        is_proved = schedule.last_verification is not None and not schedule.last_verification.error
+        return "" if is_proved else f"prove its backup: `hivemind volume backup-schedule verify {argument}`"

@@ -1,0 +1,21 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of survival."""
+
+from __future__ import annotations
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+
+
+class SyncSurvivalMethods(SyncOperations):
+    """The operations of survival."""
+
+    def stack_survival(self, name: str) -> models.Survival:
+        """Get what becomes of a stack if a machine with its replicas or its data dies, for each such machine."""
+        return typed(self.get(f"/stacks/{path_part(name)}/survival"), models.Survival)
+
+    def node_survival(self, node_id: str) -> models.Survival:
+        """Get what becomes of the apps and volumes that you may see if this node's machine dies."""
+        return typed(self.get(f"/nodes/{path_part(node_id)}/survival"), models.Survival)

@@ -1,0 +1,208 @@
+"""Lists, reads and writes single files of a volume that containers may use meanwhile. All functions block.
+
+Containers can put links anywhere. So each part of a path is opened from the descriptor of its directory, and no link is
+followed, not even one that stays within the volume.
+"""
+
+from __future__ import annotations
+
+import errno
+import heapq
+import os
+import secrets
+import shutil
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO, Literal
+
+from msgspec import Struct
+
+from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
+
+MOST_ENTRIES = 5000
+ABSENT = "none"
+"""The version of a file that does not exist."""
+_NAME_BYTES, _PATH_BYTES = 255, 4096
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+
+
+class FileEntry(Struct, frozen=True, kw_only=True):
+    """A file in a volume.
+
+    Attributes:
+        name: with U+FFFD for bytes that are no UTF-8. Such a file cannot be opened.
+        modified_s: in Unix seconds.
+        version: changes with the file.
+        target: of a link, which is never followed.
+    """
+
+    name: str
+    type: Literal["file", "directory", "link", "other"]
+    size: int
+    modified_s: float
+    version: str
+    target: str = ""
+
+
+class Directory(Struct, frozen=True):
+    """The first MOST_ENTRIES of a directory, of `total`: directories before files, then by name."""
+
+    entries: list[FileEntry]
+    total: int
+
+
+def split_path(path: str) -> list[str]:
+    """Return the names in a path from the volume's root. Raises PathRefused."""
+    names = [name for name in path.split("/") if name not in ("", ".")]
+    encoded = [name.encode(errors="replace") for name in names]
+    if ".." in names or "\0" in path or max(map(len, encoded), default=0) > _NAME_BYTES or len(path) > _PATH_BYTES:
+        raise PathRefused(f"path: expected a path within the volume such as /conf/app.ini, got {path[:100]!r}")
+    return names
+
+
+def list_directory(root: Path, path: str) -> Directory:
+    """Raises PathMissing, PathRefused and OSError."""
+    with _enter(root, split_path(path)) as folder, os.scandir(folder) as found:
+        names = [(not each.is_dir(follow_symlinks=False), each.name) for each in found]
+        entries = []
+        for _, name in heapq.nsmallest(MOST_ENTRIES, names):
+            with suppress(FileNotFoundError):
+                entries.append(_describe(folder, name))
+    return Directory(entries, len(names))
+
+
+def open_file(root: Path, path: str) -> IO[bytes]:
+    """Open a regular file for reading. Raises PathMissing, PathRefused and OSError."""
+    with _enter_parent(root, path) as (folder, name):
+        return os.fdopen(_open_regular(folder, name, path, os.O_RDONLY), "rb")
+
+
+def write_file(
+    root: Path, path: str, contents: IO[bytes], *, version: str, in_place: bool, keep: Callable[[], None]
+) -> FileEntry:
+    """Create or replace a file, once all of `contents` has arrived. It keeps its owner and its permissions.
+
+    A new file belongs to the owner of its directory.
+
+    Args:
+        version: the one that the present file must have, or ABSENT; "" for any.
+        in_place: whether containers mount the file alone. After a rename, they would go on with the old one.
+        keep: is called before a file is replaced.
+
+    Raises PathMissing, PathRefused, VolumeBusy and OSError.
+    """
+    with _enter_parent(root, path) as (folder, name):
+        _check_version(folder, name, path, version)
+        draft = f".hivemind-{secrets.token_hex(8)}"
+        try:
+            with os.fdopen(os.open(draft, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder), "w+b") as new:
+                shutil.copyfileobj(contents, new)
+                new.flush()
+                if (old := _check_version(folder, name, path, version)) is not None:
+                    keep()
+                    old = _check_version(folder, name, path, version)
+                if old is not None and in_place:
+                    _overwrite(_open_regular(folder, name, path, os.O_WRONLY), new)
+                else:
+                    owner = old or os.fstat(folder)
+                    os.fchown(new.fileno(), owner.st_uid, owner.st_gid)
+                    os.fchmod(new.fileno(), 0o644 if old is None else old.st_mode & 0o777)
+                    os.fsync(new.fileno())
+                    os.rename(draft, name, src_dir_fd=folder, dst_dir_fd=folder)
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(draft, dir_fd=folder)
+        os.fsync(folder)
+        return _describe(folder, name)
+
+
+def _overwrite(descriptor: int, new: IO[bytes]) -> None:
+    with os.fdopen(descriptor, "wb") as file:
+        new.seek(0)
+        shutil.copyfileobj(new, file)
+        file.truncate()
+        os.fsync(descriptor)
+
+
+@contextmanager
+def _enter(root: Path, names: list[str]) -> Iterator[int]:
+    """Yield the descriptor of a directory."""
+    folder = os.open(root, _DIRECTORY & ~os.O_NOFOLLOW)
+    try:
+        for depth, name in enumerate(names, 1):
+            try:
+                inner = os.open(name, _DIRECTORY, dir_fd=folder)
+            except OSError as error:
+                path = "/" + "/".join(names[:depth])
+                if error.errno in (errno.ENOTDIR, errno.ELOOP):
+                    raise PathRefused(f"path: expected {path!r} to be a directory, not a file or a link") from None
+                raise PathMissing(f"there is no {path!r}") if error.errno == errno.ENOENT else error from None
+            os.close(folder)
+            folder = inner
+        yield folder
+    finally:
+        os.close(folder)
+
+
+@contextmanager
+def _enter_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
+    """Yield the descriptor of a file's directory, and its name."""
+    if not (names := split_path(path)):
+        raise PathRefused("path: expected the path of a file, got the volume's root")
+    with _enter(root, names[:-1]) as folder:
+        yield folder, names[-1]
+
+
+def _open_regular(folder: int, name: str, path: str, flags: int) -> int:
+    """Opening a device or a pipe has effects, so the file is examined first, by a descriptor that opens nothing."""
+    try:
+        handle = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)
+    except FileNotFoundError:
+        raise PathMissing(f"there is no {path!r}") from None
+    try:
+        _require_regular(os.fstat(handle), path)
+        return os.open(f"/proc/self/fd/{handle}", flags | os.O_CLOEXEC)
+    finally:
+        os.close(handle)
+
+
+def _require_regular(status: os.stat_result, path: str) -> None:
+    if not stat.S_ISREG(status.st_mode):
+        raise PathRefused(f"path: expected {path!r} to be a regular file, not a directory, a link or a device")
+
+
+def _check_version(folder: int, name: str, path: str, version: str) -> os.stat_result | None:
+    """Return the status of the file; None if there is none."""
+    try:
+        status = os.lstat(name, dir_fd=folder)
+    except FileNotFoundError:
+        status = None
+    if status is not None:
+        _require_regular(status, path)
+    if version not in ("", ABSENT if status is None else _name_version(status)):
+        what = "exists already" if version == ABSENT else "has changed since it was read"
+        raise VolumeBusy(f"{path!r} {what}, and stays as it is")
+    return status
+
+
+def _name_version(status: os.stat_result) -> str:
+    return f"{status.st_ino:x}-{status.st_size:x}-{status.st_mtime_ns:x}"
+
+
+def _describe(folder: int, name: str) -> FileEntry:
+    status = os.lstat(name, dir_fd=folder)
+    is_link, mode = stat.S_ISLNK(status.st_mode), status.st_mode
+    return FileEntry(
+        name=_make_printable(name),
+        type="link" if is_link else "directory" if stat.S_ISDIR(mode) else "file" if stat.S_ISREG(mode) else "other",
+        size=status.st_size,
+        modified_s=status.st_mtime,
+        version=_name_version(status),
+        target=_make_printable(os.readlink(name, dir_fd=folder)) if is_link else "",
+    )
+
+
+def _make_printable(name: str) -> str:
+    return os.fsencode(name).decode(errors="replace")
