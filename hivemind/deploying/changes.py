@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_warnings, show
 
 if TYPE_CHECKING:
     pass
 
 
 _CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
+
+
+CREDENTIAL = re.compile(
+    r"(^|\.)env\.[^=]*(pass|pwd|secret|token|key|auth|credential|salt)[^=]*=|://[^\s/@]*:[^\s/@]*@", re.IGNORECASE
+)
+"""Finds in ``FIELD=VALUE`` what looks like a password, which screens and the logs of CI should not show."""
 
 
 def show_changes(connection: Connection, answer: dict[str, Any]) -> None:
@@ -27,8 +35,9 @@ def show_changes(connection: Connection, answer: dict[str, Any]) -> None:
     for item in (each for each in answer["objects"] if each.get("fields")):
         click.echo(f"\n{item['kind']} {item['name']}")
         for field in item["fields"]:
+            is_hidden = any(CREDENTIAL.search(f"{field['field']}={field[side]}") for side in ("old", "new"))
             for sign, value in (("-", field["old"]), ("+", field["new"])):
-                for line in () if value is None else value.split("\n"):
+                for line in () if value is None else ["<hidden>"] if is_hidden else value.split("\n"):
                     click.echo(f"  {sign} {field['field']}: {line}")
 
 
@@ -41,3 +50,10 @@ def wait_for(connection: Connection, change: dict[str, Any], timeout_s: float) -
         wait_for_deployment(connection, change["deployment_id"], timeout_s)
     elif change["kind"] == "app" and change["change"] != "delete":
         wait_for_replicas(connection, change["name"], timeout_s, accepts_rollback=True, is_deploy=True)
+        if change["change"] == "create":
+            warn_of_new_app(connection, change["name"])
+
+
+def warn_of_new_app(connection: Connection, name: str) -> None:
+    """Print the warnings of an app that has just started. The volumes of its image may not have been known before."""
+    print_warnings(connection.output, connection.ask(lambda client: client.get(f"/apps/{path_part(name)}")))

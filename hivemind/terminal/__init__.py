@@ -9,4 +9,5 @@ readable.py       sizes, times and ports as people read them
 remarks.py        remarks and warnings on standard error, and exit codes
 table.py          text in columns, aligned by the width of characters in terminals
 terminal_text.py  keeps the text of charts, logs and other users from controlling the terminal
+survival.py       prints what stops if a machine dies
 """

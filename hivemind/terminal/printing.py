@@ -202,3 +202,11 @@ def format_cell(value: Any) -> str:
     if isinstance(value, dict):
         return ", ".join(f"{key}={item}" for key, item in value.items())
     return escape_controls(str(value))
+
+
+def show_result(output: str, answer: Any, sentence: str) -> None:
+    """Print `sentence` for a person at a terminal, and otherwise the fields of `answer`, which scripts may read."""
+    if output == "table" and sys.stdout.isatty():
+        click.echo(escape_controls(sentence))
+    else:
+        show(output, answer)

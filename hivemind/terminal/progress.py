@@ -20,12 +20,13 @@ class Bar:
         self._description = description
         self._last_line = ""
 
-    def update(self, done: int, total: int, description: str | None = None) -> None:
+    def update(self, done: int, total: int, description: str | None = None, *, has_counts: bool = False) -> None:
+        """Move the bar. Without a terminal, print a line with the counts, unless the description `has_counts`."""
         description = description and escape_controls(description)
         self._progress.update(self._task, completed=done, total=total, description=description)
         is_new = description not in (None, self._description)
         self._description = description or self._description
-        line = f"{self._description} ({done} of {total})"
+        line = self._description if has_counts else f"{self._description} ({done} of {total})"
         if not self._progress.disable:
             if is_new and cell_len(self._description) > self._progress.console.width // 2:
                 # The bar leaves no room for it.

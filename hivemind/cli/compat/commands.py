@@ -266,7 +266,9 @@ ANSWERS = {
     "log ...": "`hivemind logs {app}`",
     "backup|restore|snapshot ...": "`hivemind volume backup` is for data, and `hivemind admin backup` for the cluster's"
     " state",
-    "bash|connect|console|sh|shell|ssh ...": "`hivemind exec -it {app} sh` starts a shell in a container",
+    "ssh ...": "log in to a node's machine with your own ssh, at the address in `hivemind node ls`;"
+    " `hivemind exec -it APP sh` starts a shell in a container",
+    "bash|connect|console|sh|shell ...": "`hivemind exec -it {app} sh` starts a shell in a container",
     "config get|set ...": "`hivemind admin config get` and `hivemind admin config set` are for the cluster's settings",
     "destroy|undeploy ...": "`hivemind rm {app}` deletes an app, and `hivemind stack rm NAME` a stack",
     "follow|tail ...": "`hivemind logs --follow {app}`",

@@ -29,7 +29,6 @@ _EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
 _READING = ("up", "config", "convert")
 """The commands that read the project's files."""
 _SAME = {
-    "images": "image ls",
     "ls": "stack ls",
     "version": "version",
 }
@@ -52,7 +51,10 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
         return None
     left = list(words[1:] if words[0] == "compose" else words)
     project: list[tuple[str, str]] = []
-    while len(left) > 1 and left[0].partition("=")[0] in _OF_PROJECT:
+    while len(left) > 1 and left[0].partition("=")[0] in (*_OF_PROJECT, "--dry-run"):
+        if left[0] == "--dry-run":
+            left = [*left[1:], left[0]] if left[1] != "--dry-run" and left[-1] != "--dry-run" else left[1:]
+            continue
         flag, equals, value = left.pop(0).partition("=")
         project.append((flag, value if equals else left.pop(0)))
     if not left:
@@ -85,6 +87,14 @@ def _translate_verb(
             return Meaning(
                 answer=f"`down` is for all services of a file: `hivemind rm -n {stack} {services[0]}` deletes one"
             )
+        case "up" if "--dry-run" in given:
+            others = [part for flag, value in project if flag not in _NAME for part in (flag, value)]
+            ignored = [f"{each} is ignored: all services are compared" for each in services]
+            return Meaning(["stack", "diff", *names[:1], *others], warnings=ignored)
+        case _ if "--dry-run" in flags and verb not in ("run", "exec"):
+            return Meaning(answer="only `up` has a dry run, which is `hivemind stack diff`")
+        case "images":
+            return Meaning(["stack", "info", stack, *flags])
         case _ if verb in _READING:
             others = [part for flag, value in project if flag not in _NAME for part in (flag, value)]
             chosen = [part for service in services for part in ("--only", service)]

@@ -21,7 +21,7 @@ BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]{1,17})?")
 _TEXT_FIELDS = ("env", "environment", "labels", "ports")
 """Fields whose scalars stay text. YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true."""
-_WORD_FIELDS = ("encryption", "policy", "proxy_protocol", "tls")
+_WORD_FIELDS = ("encryption", "policy", "probe", "proxy_protocol", "tls")
 """Fields that may be `off` or `no`, which YAML would read as false."""
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 import click
@@ -30,7 +31,8 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
         last = connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
         outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")
-        click.echo(f"hivemind: {deployment_id} {outcome}: {last['message']}", err=True)
+        subject = f"the update of {last['app_name']} ({deployment_id})" if last.get("app_name") else deployment_id
+        click.echo(f"hivemind: {subject} {outcome}: {last['message']}", err=True)
         # Nodes of older versions do not report the failed replicas.
         for replica in last.get("failed_replicas", ()):
             click.echo(f"\n{replica['container_id']} on {replica['node_id']}: {replica['message']}", err=True)
@@ -54,18 +56,30 @@ def is_rolling_back(connection: Connection, deployment_id: str) -> bool:
     return status in ("rolling_back", "rolled_back")
 
 
+def _describe_progress(status: Mapping[str, Any]) -> str:
+    """Return a line such as ``web: watching all replicas: 2 of 2 new replicas ready``."""
+    message = status["message"] or status["status"]
+    if message[1:2].islower():
+        message = message[0].lower() + message[1:]
+    if status["status"] in ("rolling_back", "rolled_back"):
+        message = f"{status['status'].replace('_', ' ')}: {message}"
+    elif status["status"] == "in_progress" and status["total_steps"] > 1:
+        message = f"step {status['current_step']} of {status['total_steps']}: {message}"
+    # Nodes of earlier versions do not name the app.
+    return f"{status.get('app_name', 'update')}: {message}"
+
+
 async def follow(client: Client, deployment_id: str, timeout_s: float, progress: Bar) -> dict[str, Any]:
     status: dict[str, Any] = {"status": "unknown", "message": "no answer yet"}
 
     async def look() -> bool:
         nonlocal status
         status = await client.get(f"/deployments/{deployment_id}/status")
-        step = f"step {status['current_step']}/{status['total_steps']}"
-        description = f"{step}: {status['message'] or status['status']}"
+        description = _describe_progress(status)
         awaited = status["awaits"] if "awaits" in status else read_awaited_decision(status["message"])
         if awaited in _FLAGS:
             description += f"; `hivemind deployment promote {deployment_id}{_FLAGS[awaited]}` continues"
-        progress.update(status["current_replicas"], status["target_replicas"], description)
+        progress.update(status["current_replicas"], status["target_replicas"], description, has_counts=True)
         return status["status"] == "completed" or status["status"] in _PROBLEMS
 
     await look_on_events(client, f"deployment/{deployment_id}", look, timeout_s)

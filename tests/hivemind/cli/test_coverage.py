@@ -26,6 +26,8 @@ SOURCES = (
 WITHOUT_COMMAND = {
     "GET /openapi.json": "for programs that make clients; `hivemind api GET /openapi.json`",
     "GET /docs": "for browsers",
+    "GET /volumes/{volume_name}/file": "for the dashboard; `hivemind cp` copies files",
+    "PUT /volumes/{volume_name}/file": "likewise",
     "GET /metrics": "for Prometheus; `hivemind api GET /metrics`",
     "GET /metrics/targets": "for Prometheus; `hivemind api GET /metrics/targets`",
     "GET /containers/{container_id}/metrics": "for Prometheus",

@@ -42,7 +42,7 @@ async def test_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFix
     client: Any = _Waiting()
     with show_bar("starting") as progress:
         assert (await follow(client, "d1", 60.0, progress))["status"] == "completed"
-    assert "; `hivemind deployment promote d1` continues (1 of 2)" in capsys.readouterr().err
+    assert "; `hivemind deployment promote d1` continues\n" in capsys.readouterr().err
 
 
 def test_a_pull_that_has_ended_still_counts() -> None:

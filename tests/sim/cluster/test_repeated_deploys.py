@@ -10,6 +10,9 @@ import pytest
 import trio
 import yaml
 
+from hivemind.dashboard import static_files
+from hivemind.deploying.changes import CREDENTIAL
+from hivemind.terminal.remarks import Exit
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
@@ -121,6 +124,33 @@ def test_a_server_without_a_restart_policy_is_rolled_back_if_its_new_version_exi
     stack.write({"web": service("tell usage")})
     assert "was rolled back" in stack.deploy(code=1)
     assert (STORY, stack.count_running()) == (["web 1", "usage"], {"web": 1})
+
+
+def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_one(stack):
+    good = {"web": service("sleep 9999"), "cache": service("sleep 9999", volumes=["/data"])}
+    stack.write(good)
+    assert "anonymous volume" in stack.deploy()
+    stack.write({**good, "web": service("exit 3")})
+    text = stack.deploy(code=1)
+    assert ("the update of web (deployment-" in text, "\nweb: " in text, "anonymous" in text) == (True, True, False), (
+        text
+    )
+    assert "deploy failed: web" in stack.run("stack", "ls")
+    assert "no deploy to take back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
+    stack.write(good)
+    stack.deploy()
+    assert "deploy failed" not in stack.run("stack", "ls")
+    stack.run("stop", "cache", "-n", stack.name)
+    assert "partly_stopped" in stack.run("stack", "ls")
+
+
+def test_a_plan_hides_passwords_by_the_rule_of_the_dashboard(stack):
+    stack.write({"web": service("sleep 9999", environment={"TITLE": "a", "DB_PASSWORD": "a", "DSN": "a"})})
+    stack.deploy()
+    changed = {"TITLE": "My shop", "DB_PASSWORD": "hunter2", "DSN": "postgres://shop:hunter2@db/shop"}
+    stack.write({"web": service("sleep 9999", environment=changed)})
+    assert ("My shop" in stack.diff(), "hunter2" in stack.diff()) == (True, False)
+    assert f"/{CREDENTIAL.pattern}/i" in static_files()["/core/differences.js"].body.decode().replace("\\/", "/")
 
 
 def test_a_second_deploy_starts_a_failed_migration_again(stack):

@@ -18,8 +18,9 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.specs.app_spec import deploy_body
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.spec_options import add_spec_options
+from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.printing import print_warnings, show, show_result
 from hivemind.terminal.remarks import Exit, print_remark
 
 _MOST_PORTS = 5
@@ -52,12 +53,27 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
         return
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
+        from hivemind.deploying.changes import warn_of_new_app
         from hivemind.deploying.waits.app_progress import wait_for_replicas
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
-    show(session.output, answer)
-    for url in list_urls(body, session.link.servers[0]) if session.output == "table" else ():
+        warn_of_new_app(session, body["name"])
+    show_result(session.output, answer, f"{body['name']} is {'starting' if detach else 'deployed'}.")
+    for url in list_urls(body, _find_public_server(session)) if session.output == "table" else ():
         print_remark(f"{body['name']} is published at {url}")
+
+
+def _find_public_server(session: Session) -> str:
+    """Return the API's URL, with the node's own address in place of `localhost`, which only that machine reaches."""
+    server = session.link.servers[0]
+    if urlsplit(server).hostname not in ("localhost", "127.0.0.1", "::1"):
+        return server
+    try:
+        nodes = session.ask(lambda client: client.get("/nodes", fields="address,status"))["nodes"]
+    except ApiError:
+        return server  # The user may not read nodes.
+    address = next((node["address"] for node in nodes if node["status"] == "ready"), "")
+    return f"//{f'[{address}]' if ':' in address else address}" if address else server
 
 
 def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:

@@ -19,7 +19,7 @@ from hivemind.cli.specs.strategy_options import add_strategy_options, make_strat
 from hivemind.cli.specs.unset import clear, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import format_yaml, print_warnings, show
+from hivemind.terminal.printing import format_yaml, print_warnings, show, show_result
 from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
@@ -44,6 +44,9 @@ _timeout = click.option(
 
 def _fetch_revisions(session: Session, name: str) -> list[dict[str, Any]]:
     """Return the revisions of an app, newest first."""
+    if ":" in name or "@" in name:
+        advice = "`hivemind image ls` lists images, and `docker history` shows their layers"
+        raise click.UsageError(f"expected an app, got the image {name!r}: {advice}")
     path = f"/apps/{path_part(name)}/history"
     revisions: list[dict[str, Any]] = session.ask(lambda client: client.get(path))["revisions"]
     return revisions
@@ -116,13 +119,15 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     path = f"/apps/{path_part(body['name'])}"
     before = _fetch_present(session, body["name"])
     answer = print_warnings(session.output, session.ask(lambda client: client.put(path, body)))
+    outcome = "being updated"
     if not detach:
         from hivemind.deploying.waits.deployment_progress import wait_for_deployment
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
         is_unchanged = _fetch_present(session, body["name"]) == before
         answer = {**answer, "message": "unchanged" if is_unchanged else message}
-    show(session.output, answer)
+        outcome = "unchanged" if is_unchanged else "updated"
+    show_result(session.output, answer, f"{body['name']} is {outcome}.")
 
 
 @click.command()
@@ -247,4 +252,4 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
 
         wait_for_undo(session, answer["id"], timeout)
         wait_for_replicas(session, name, timeout)
-    show(session.output, answer)
+    show_result(session.output, answer, f"{name} is {'being ' if detach else ''}rolled back.")

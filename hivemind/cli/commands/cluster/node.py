@@ -52,7 +52,10 @@ def _add_room(row: Row) -> Row:
 
 @click.group()
 def node() -> None:
-    """Manage nodes."""
+    """Manage nodes.
+
+    All nodes run containers and serve the API. The role `manager` only says that the cluster has chosen a node to vote.
+    """
 
 
 node.add_command(add)
@@ -214,3 +217,14 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
         raise click.UsageError("--rotate-keys takes one node: remove the others first, without it")
     path = f"/nodes/{path_part(node_id[0])}/lock-out"
     show(session.output, session.ask(lambda client: client.post(path, {"force": force})))
+
+
+@node.command()
+@click.argument("node_id", metavar="NODE")
+@pass_session
+def survival(session: Session, node_id: str) -> None:
+    """Show what stops if the machine of NODE dies, and what would prevent that."""
+    from hivemind.terminal.survival import print_survival
+
+    answer = session.ask(lambda client: client.get(f"/nodes/{path_part(node_id)}/survival"))
+    print_survival(session.output, answer, is_qualified=True)

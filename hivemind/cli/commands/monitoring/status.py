@@ -54,6 +54,7 @@ def status(session: Session) -> None:
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
     if health["leader"] is None:
         print_remark("there is no leader: start the machines that are down, or see `hivemind help recovery`")
+        print_remark("until then, apps on volumes with copies are fenced unless their node reaches all their copies")
     elif any(health["alerts"].values()) and session.credentials is not None:
         _print_alerts(session)
 

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from pathlib import Path
+
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.client.address import path_part
 from hivemind.terminal.remarks import print_remark
 
 _COLUMNS = {
     "DOMAIN": "name",
+    "STATUS": "status",
     "APPS": "apps",
     "CERTIFICATE": "certificate.status",
     "EXPIRES": "certificate.expires_at",
@@ -32,7 +37,7 @@ def domain() -> None:
 
 def _add_answering(row: Row) -> Row:
     apps = row["apps"] or ["(dashboard and API)"]
-    return {**row, "apps": apps, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
+    return {"status": None, **row, "apps": apps, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
 
 
 add_list(domain, "/domains", "domains", _COLUMNS, "List the domains.", row=_add_answering)
@@ -73,3 +78,49 @@ def add(session: Session, route: str, app: str, groups: tuple[str, ...], detach:
     if stack := (spec.get("labels") or {}).get(STACK_LABEL):
         print_remark(f"warning: the next deploy of stack {stack} removes the domain, unless its compose file has it")
     roll_out(session.narrow_to(spec), spec, detach, timeout)
+
+
+def _read_page(file: Path) -> str:
+    from hivemind.cli.inputs.data_source import read_file
+
+    data = read_file(file)
+    try:
+        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise click.BadParameter(f"expected HTML in UTF-8, but byte {error.start} is not", param_hint="FILE") from None
+    if not text.strip():
+        raise click.BadParameter("expected HTML, got an empty file", param_hint="FILE")
+    return text
+
+
+def _update(session: Session, name: str, changes: dict[str, object]) -> None:
+    session.ask(lambda client: client.patch(f"/domains/{path_part(name)}", changes))
+
+
+@domain.command()
+@click.argument("name", metavar="DOMAIN")
+@click.argument("switch", type=click.Choice(["on", "off"]))
+@pass_session
+def maintenance(session: Session, name: str, switch: str) -> None:
+    """Answer all requests to DOMAIN with its page and the status 503, or end that. Deploys do not end it.
+
+    Example: hivemind domain maintenance shop.example.com on
+    """
+    _update(session, name, {"maintenance": switch == "on"})
+    click.echo(f"{name} is in maintenance" if switch == "on" else f"{name} is open again")
+
+
+@domain.command()
+@click.argument("name", metavar="DOMAIN")
+@click.argument("file", required=False, type=click.Path(path_type=Path, allow_dash=True))
+@click.option("--reset", is_flag=True, help="Use the built-in page again.")
+@pass_session
+def page(session: Session, name: str, file: Path | None, reset: bool) -> None:
+    """Show the HTML in FILE to visitors of DOMAIN while no replica answers, and during maintenance.
+
+    Example: hivemind domain page shop.example.com sorry.html
+    """
+    if (file is not None) == reset:
+        raise click.UsageError("expected either FILE or --reset")
+    _update(session, name, {"page": "" if file is None else _read_page(file)})
+    click.echo(f"{name} has {'the built-in page' if file is None else 'your page'}")

@@ -28,6 +28,7 @@ from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import read_project
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import warn
+from hivemind.terminal.survival import print_survival
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -40,6 +41,7 @@ _COLUMNS = {
     "COMMIT": "commit",
     "SYNC": "sync",
     "UPDATED": "updated_at",
+    "MESSAGE": "problem",
 }
 _APP_COLUMNS = {
     "NAME": "name",
@@ -48,6 +50,12 @@ _APP_COLUMNS = {
     "RUNNING": "running_replicas",
     "REPLICAS": "replicas",
 }
+
+
+def _summarise(row: dict[str, Any]) -> dict[str, Any]:
+    """Services that were rolled back run, but the stack is not what was asked for."""
+    failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
+    return {**git.summarise_source(row), "problem": "; ".join(filter(None, (row.get("message"), failed))) or None}
 
 
 @click.group()
@@ -210,6 +218,19 @@ def diff(
     show_changes(session, plan_project(session, project, orders, prune=prune, build=build))
 
 
+@stack.command()
+@click.argument("name", required=False)
+@pass_session
+def survival(session: Session, name: str | None) -> None:
+    """Show what stops in a stack if a machine dies, and what would prevent that.
+
+    NAME is by default that of the compose file here.
+    """
+    name = resolve_stack(name or ".")
+    answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/survival"))
+    print_survival(session.output, answer, is_qualified=False)
+
+
 def _add_verb(verb: str, path: str, text: str) -> None:
     """Add the command that stops, starts or restarts the services of a stack."""
 
@@ -232,7 +253,7 @@ _add_verb("restart", "/stacks/{name}/restart", "Replace the containers of all se
 
 
 @stack.command()
-@list_options(_COLUMNS, readable=git.summarise_source, qualified=True, optional=("COMMIT", "SYNC"))
+@list_options(_COLUMNS, readable=_summarise, qualified=True, optional=("COMMIT", "SYNC", "MESSAGE"))
 def ls(session: Session) -> list[dict[str, Any]]:
     """List the stacks."""
     return fetch_all_rows(session, "/stacks", "stacks")

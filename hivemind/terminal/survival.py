@@ -1,0 +1,34 @@
+"""Prints what stops if a machine dies."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import groupby
+from typing import Any
+
+import click
+
+from hivemind.terminal.printing import show
+from hivemind.terminal.terminal_text import escape_controls
+
+
+def print_survival(output: str, answer: Mapping[str, Any], *, is_qualified: bool) -> None:
+    """Print the fates by node; with `is_qualified`, names have their namespaces."""
+    if output != "table":
+        show(output, answer)
+        return
+    lines = [] if answer["fates"] else ["Nothing stops, because nothing runs there."]
+    for node_id, fates in groupby(
+        sorted(answer["fates"], key=lambda each: each["node_id"]), lambda each: each["node_id"]
+    ):
+        lines.append(f"If {node_id} dies:")
+        for fate in fates:
+            name = f"{fate['namespace']}/{fate['name']}" if is_qualified and fate["name"] else fate["name"]
+            lines.append(f"  {fate['outcome']:9} {fate['kind']}{name and f' {name}'}: {fate['message']}")
+            if fate["kind"] == "volume":
+                lines.append(
+                    f"  {'':9} Last backup: {fate['backed_up_at'] or 'none'}; proved: {fate['verified_at'] or 'never'}"
+                )
+            if fate["remedy"]:
+                lines.append(f"  {'':9} Next: {fate['remedy']}")
+    click.echo("\n".join(map(escape_controls, lines)))
