@@ -94,7 +94,6 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_text("blue")).to_have_count(0)
 
     tabs.get_by_role("link", name="Revisions").click()
-    page.get_by_label("Show variable values").check()
     expect(page.get_by_text("+ env.COLOUR: blue")).to_be_visible()
     page.get_by_role("button", name="Roll back").click()
     page.get_by_role("dialog").get_by_role("button", name="Roll back").click()

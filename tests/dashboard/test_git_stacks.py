@@ -27,6 +27,8 @@ RUN_MS = 120_000
 def confirm(page: Page, button: str, fields: dict[str, str] | None = None, by: str = "") -> None:
     page.get_by_role("button", name=button, exact=True).first.click()
     dialog = page.get_by_role("dialog")
+    if fields and dialog.get_by_text("More settings").count():
+        dialog.get_by_text("More settings").click()
     for label, text in (fields or {}).items():
         dialog.get_by_label(label, exact=True).fill(text)
     dialog.get_by_role("button", name=by or button, exact=True).click()

@@ -81,6 +81,7 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
         expect(page.get_by_text("of 1,002 running")).to_be_visible()
 
     def older_events() -> None:
+        navigation.get_by_text("More", exact=True).click()
         navigation.get_by_role("link", name="Events").click()
         expect(page.get_by_text("1,000 events")).to_be_visible()
         page.get_by_role("button", name="Load older entries").click()

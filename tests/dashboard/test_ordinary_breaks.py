@@ -115,7 +115,7 @@ BREAKS = {
     "late-crash": Break(lambda shop: shop.deploy(**CRASH_LATE), "cannot find module", "Look in the logs"),
     "migration": Break(fail_migration, "relation exists", "logs of migrate"),
     "job": Break(fail_job, "password authentication failed", "Check the run's logs", app=""),
-    "backup": Break(fail_backup, "there is no directory", "The backup failed. Check the target", app=""),
+    "backup": Break(fail_backup, "there is no directory", "Check the target", app=""),
     "full-volume": Break(fill_volume, "No space left on device", "is full", app="db"),
     "machine-off": Break(lambda shop: shop.cluster.node(3).kill9(), "which is down", "Start the machine", app="db"),
 }

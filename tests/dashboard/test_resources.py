@@ -187,6 +187,7 @@ def test_a_domain_and_a_role_are_chosen_from_lists(open_page: Any, cluster: Any)
         now = client.get("/api/apps/cart?namespace=market").json()["data"]
         assert (now["routes"][0]["port"], now["env"], now["replicas"]) == (8080, {"A": "b"}, 0)
 
+        page.get_by_text("Administration", exact=True).click()
         page.get_by_role("link", name="Users").click()
         page.get_by_role("link", name="Roles").click()
         page.get_by_role("button", name="New role").click()

@@ -26,18 +26,16 @@ const allowed = (entry) => !entry.needs || may(entry.needs);
 /** @param {{here: string}} props */
 function Navigation({ here }) {
   return html`<nav id="pages" aria-label="Pages">
-    ${SECTIONS.map(({ title, entries }) => {
+    ${SECTIONS.map(({ title, isRare, entries }) => {
       const shown = entries.filter((entry) => allowed(entry) && entry.icon);
-      return (
-        shown.length > 0 &&
-        html`<div key=${title} class="group">
-          ${title && html`<p>${title}</p>`}
-          ${shown.map(
-            ({ path, name, icon }) =>
-              html`<a key=${path} href=${path || "./"} aria-current=${path === here ? "page" : null}><${Icon} name=${icon} />${name}${path === "alerts" && html` <${AlertCount} />`}</a>`,
-          )}
-        </div>`
+      const links = shown.map(
+        ({ path, name, icon }) =>
+          html`<a key=${path} href=${path || "./"} aria-current=${path === here ? "page" : null}><${Icon} name=${icon} />${name}${path === "alerts" && html` <${AlertCount} />`}</a>`,
       );
+      if (!shown.length) return null;
+      return isRare
+        ? html`<details key=${title} class="group" open=${shown.some((entry) => entry.path === here) || undefined}><summary>${title}</summary>${links}</details>`
+        : html`<div key=${title} class="group">${links}</div>`;
     })}
   </nav>`;
 }

@@ -31,42 +31,41 @@ import { Backups, Kept, Volumes } from "./pages/volumes.js";
  * @property {(props: {path: string[]}) => any} page gets the other parts of the URL
  */
 
-/** @type {{title: string, entries: Entry[]}[]} */
+/** Rare sections are folded until they are wanted. @type {{title: string, isRare?: boolean, entries: Entry[]}[]} */
 export const SECTIONS = [
   {
     title: "",
-    entries: [{ path: "", name: "Overview", icon: "overview", needs: "", page: Overview }],
-  },
-  {
-    title: "Workloads",
     entries: [
-      { path: "apps", name: "Apps", icon: "apps", needs: "GET /apps", page: Apps },
+      { path: "", name: "Overview", icon: "overview", needs: "", page: Overview },
       { path: "stacks", name: "Stacks", icon: "stacks", needs: "GET /stacks", page: Stacks },
-      { path: "jobs", name: "Jobs", icon: "jobs", needs: "GET /jobs", page: Jobs },
-      { path: "pipelines", name: "Pipelines", icon: "pipelines", needs: "GET /cicd/pipelines", page: Pipelines },
+      { path: "apps", name: "Apps", icon: "apps", needs: "GET /apps", page: Apps },
+      { path: "domains", name: "Domains", icon: "domains", needs: "GET /domains", page: Domains },
+      { path: "certificates", name: "Certificates", icon: "", needs: "GET /certificates", page: Certificates, under: "domains" },
+      { path: "volumes", name: "Volumes", icon: "volumes", needs: "GET /volumes", page: Volumes },
+      { path: "backups", name: "Backups", icon: "", needs: "GET /backup-schedules", page: Backups, under: "volumes" },
+      { path: "kept-copies", name: "Kept copies", icon: "", needs: "GET /kept-copies", page: Kept, under: "volumes" },
+      { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },
+      { path: "alerts", name: "Alerts", icon: "alerts", needs: "GET /alerts", page: Alerts },
       { path: "deploy", name: "Deploy", icon: "deploy", needs: "POST /deploy", page: Deploy },
     ],
   },
   {
-    title: "Cluster",
+    title: "More",
+    isRare: true,
     entries: [
-      { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },
-      { path: "machines", name: "Cloud", icon: "machines", needs: "GET /cloud/instances", page: Machines },
-      { path: "volumes", name: "Volumes", icon: "volumes", needs: "GET /volumes", page: Volumes },
-      { path: "backups", name: "Backups", icon: "", needs: "GET /backup-schedules", page: Backups, under: "volumes" },
-      { path: "kept-copies", name: "Kept copies", icon: "", needs: "GET /kept-copies", page: Kept, under: "volumes" },
-      { path: "images", name: "Images", icon: "images", needs: "GET /images/held", page: Images },
-      { path: "network", name: "Network", icon: "network", needs: "GET /services", page: Network },
-      { path: "domains", name: "Domains", icon: "domains", needs: "GET /domains", page: Domains },
-      { path: "certificates", name: "Certificates", icon: "", needs: "GET /certificates", page: Certificates, under: "domains" },
+      { path: "jobs", name: "Jobs", icon: "jobs", needs: "GET /jobs", page: Jobs },
+      { path: "pipelines", name: "Pipelines", icon: "pipelines", needs: "GET /cicd/pipelines", page: Pipelines },
       { path: "secrets", name: "Secrets", icon: "secrets", needs: "GET /security/secrets", page: Secrets },
       { path: "configs", name: "Config files", icon: "", needs: "GET /config-files", page: Configs, under: "secrets" },
-      { path: "alerts", name: "Alerts", icon: "alerts", needs: "GET /alerts", page: Alerts },
+      { path: "images", name: "Images", icon: "images", needs: "GET /images/held", page: Images },
+      { path: "network", name: "Network", icon: "network", needs: "GET /services", page: Network },
+      { path: "machines", name: "Cloud", icon: "machines", needs: "GET /cloud/instances", page: Machines },
       { path: "events", name: "Events", icon: "events", needs: "GET /events", page: Events },
     ],
   },
   {
     title: "Administration",
+    isRare: true,
     entries: [
       { path: "users", name: "Users", icon: "users", needs: "GET /users", page: Users },
       { path: "owners", name: "Owners", icon: "users", needs: "GET /owners", page: Owners },

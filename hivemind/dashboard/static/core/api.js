@@ -65,16 +65,19 @@ export const del = sender("DELETE");
 /** A part of a path: a name that may contain "/". @param {string} name */
 export const part = (name) => encodeURIComponent(name);
 
+/** What a GET request answers. Throws ApiError. @param {string} path */
+export async function readFile(path) {
+  const answer = await fetch(apiUrl(path), { headers: { Authorization: `Bearer ${token.value}` } });
+  if (!answer.ok) dataOf({ status: answer.status, body: await answer.json().catch(() => null) });
+  return answer.blob();
+}
+
 /**
  * Saves what a GET request answers as a file.
  * @param {string} path
  * @param {string} name of the file
  */
-export async function download(path, name) {
-  const answer = await fetch(apiUrl(path), { headers: { Authorization: `Bearer ${token.value}` } });
-  if (!answer.ok) dataOf({ status: answer.status, body: await answer.json().catch(() => null) });
-  saveFile(await answer.blob(), name);
-}
+export const download = async (path, name) => saveFile(await readFile(path), name);
 
 /** @param {Blob} content @param {string} name of the file */
 export function saveFile(content, name) {
@@ -89,7 +92,7 @@ export function saveFile(content, name) {
  * Sends the contents of a file.
  * @param {string} method
  * @param {string} path
- * @param {File} file
+ * @param {Blob} file
  */
 export async function sendFile(method, path, file) {
   const headers = { Authorization: `Bearer ${token.value}`, "Content-Type": "application/octet-stream" };

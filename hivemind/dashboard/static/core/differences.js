@@ -2,8 +2,11 @@
 
 export const HIDDEN = "••••••••";
 
-/** Whether a field is the value of a variable, which is shown only when the user asks for it. @param {string} field */
-export const isVariable = (field) => /(^|\.)env\./.test(field);
+/** The same as in `hivemind.deploying.changes`, and a test compares them. */
+const CREDENTIAL = /(^|\.)env\.[^=]*(pass|pwd|secret|token|key|auth|credential|salt)[^=]*=|:\/\/[^\s/@]*:[^\s/@]*@/i;
+
+/** Whether a changed field looks like a password, which is shown only when the user asks for it. @param {{field: string, before?: string | null, after?: string | null}} row */
+export const isCredential = ({ field, before, after }) => [before, after].some((value) => CREDENTIAL.test(`${field}=${value}`));
 
 /** @param {any} value @param {string} [path] @returns {[string, string][]} */
 function fields(value, path = "") {

@@ -11,16 +11,13 @@ import { Empty, Problem, Status, prose } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { tabs } from "./certificates.js";
 import { AddDomain } from "./domains/add.js";
+import { PageActions } from "./domains/page.js";
 
 /** Whether the message is only a remark on a certificate that works, such as one of the cluster's own CA. @param {any} domain */
 const isRemark = ({ message, certificate }) => certificate?.status === "valid" && message === `certificate: ${certificate.reason}`;
-/** @param {any} domain */
-const stateOf = (domain) => (!domain.message || isRemark(domain) ? "online" : domain.answering_nodes ? "degraded" : "offline");
-/** @type {Record<string, string>} */
-const TONES = { online: "good", degraded: "busy", offline: "bad" };
 
 /** @param {{domain: any}} props */
-export const DomainState = ({ domain }) => html`<${Status} of=${stateOf(domain)} tone=${TONES[stateOf(domain)]} why=${domain.message} />`;
+export const DomainState = ({ domain }) => html`<${Status} of=${domain.status} why=${isRemark(domain) || domain.status === "maintenance" ? "" : domain.message} />`;
 
 /** A link that leaves the dashboard. @param {{url: string}} props */
 export const Outside = ({ url }) => html`<a class="outside" href=${url} target="_blank" rel="noreferrer">${url}<${Icon} name="external" /></a>`;
@@ -34,7 +31,7 @@ const Certificate = ({ certificate, known = "" }) =>
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Domain", value: (domain) => domain.name, width: "24%" },
-  { title: "Status", value: (domain) => `${stateOf(domain)} ${domain.message}`, show: (domain) => html`<${DomainState} domain=${domain} />`, width: "34%" },
+  { title: "Status", value: (domain) => `${domain.status} ${domain.message}`, show: (domain) => html`<${DomainState} domain=${domain} />`, width: "34%" },
   { title: "Apps", value: (domain) => domain.apps.join(", ") || "Dashboard and API" },
   { title: "Certificate", value: (domain) => domain.certificate?.status ?? "", show: (domain) => html`<${Certificate} certificate=${domain.certificate} known=${domain.message} />` },
   { title: "Nodes", value: (domain) => domain.answering_nodes, show: (domain) => `${domain.answering_nodes} of ${domain.nodes}`, number: true },
@@ -59,7 +56,7 @@ function Domain({ name }) {
   const up = /** @type {[string, string][]} */ ([["Domains", "domains"]]);
   if (!domain) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const { certificate } = domain;
-  return html`<${Page} title=${name} up=${up} state=${html`<${Status} of=${stateOf(domain)} tone=${TONES[stateOf(domain)]} />`} about=${html`<${Outside} url=${domain.url} />`} command=${["domain", "info", name]}>
+  return html`<${Page} title=${name} up=${up} state=${html`<${Status} of=${domain.status} />`} actions=${domain.routes.length > 0 && html`<${PageActions} domain=${domain} />`} about=${html`<${Outside} url=${domain.url} />`} command=${["domain", "info", name]}>
     <${Problem} error=${error} />
     ${domain.message && !isRemark(domain) && html`<p class=${domain.answering_nodes ? "problem mild" : "problem"}>${prose(domain.message)}</p>`}
     ${certificate &&
@@ -80,6 +77,7 @@ function Domain({ name }) {
             ${route.settings.login?.groups?.length > 0 && html`<span class="faint">login for ${route.settings.login.groups.join(", ")}</span>`}
             ${route.settings.login?.forward && html`<span class="faint">login by ${route.settings.login.forward.url}</span>`}
             <a href=${to("apps", route.app, "", route.namespace)}>${route.app}</a>
+            ${route.serving_replicas !== null && html`<a href=${to("apps", route.app, "requests", route.namespace)}>Requests</a>`}
             <span class="faint">${route.serving_replicas === null ? `redirects to ${route.settings.redirect.to || route.settings.redirect}` : `${plural(route.serving_replicas, "replica")} serving`}</span>
           </li>`,
         )}

@@ -95,7 +95,7 @@ const RECORDS = [
   { title: "User", value: (record) => record.user_id },
   { title: "Login", value: (record) => (record.key_name ? `key ${record.key_name}` : record.login) },
   { title: "Address", value: (record) => record.address },
-  { ...since("Time", "timestamp"), small: true },
+  since("Time", "timestamp"),
 ];
 
 function Audit() {

@@ -15,6 +15,7 @@ import { Reboot, RebootProgress } from "../parts/reboot.js";
 import { Ago, Empty, Meter, Problem, Status } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Usage } from "../parts/usage.js";
+import { Survival } from "./stacks/protection.js";
 
 const FIELDS = "id,app,namespace,status,message,health,started_at,restart_count";
 
@@ -67,6 +68,7 @@ export function Node({ id }) {
         ["Taints", node.taints.map((/** @type {any} */ taint) => `${taint.key}=${taint.value}:${taint.effect}`).join(", ")],
       ]} />
     <//>
+    <${Survival} title="What stops if this machine dies" path=${`/nodes/${part(id)}/survival`} />
     ${may("GET /history") && html`<${Usage} parameters=${{ by: "node", node: id }} title="Usage" />`}
     ${may("GET /containers") &&
     html`<${Panel} title="Containers">

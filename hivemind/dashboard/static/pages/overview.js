@@ -1,4 +1,4 @@
-// The cluster at a glance: its health, its capacity over time, and what changed lately.
+// The cluster at a glance: its projects, its health, its capacity over time, and what changed lately.
 
 import { CHANGES, described } from "../core/events.js";
 import { bytes, number, percent, plural } from "../core/format.js";
@@ -9,11 +9,12 @@ import { greeting, may } from "../core/session.js";
 import { useStore } from "../core/store.js";
 import { Alerts } from "../parts/alerts.js";
 import { Page, Panel } from "../parts/page.js";
-import { Ago, Empty, Meter, Problem, Status } from "../parts/state.js";
+import { Ago, Empty, Meter, Problem, Status, withoutCommands } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Usage, useUsageColumns } from "../parts/usage.js";
 import { AddMachine } from "./add-machine.js";
 import { NAME } from "./apps.js";
+import { Sites } from "./stacks/sites.js";
 
 const HEALTHY = ["running", "completed"];
 const SHOWN = 12;
@@ -26,7 +27,8 @@ export function Overview() {
   const user = useStore(greeting);
   const seesNodes = may("GET /nodes");
   const nodes = useRows(allowed("GET /nodes", "/nodes"), { every: 5 }).rows;
-  const { rows: apps, error } = useRows(allowed("GET /apps", "/apps"), { fields: "name,namespace,status,replicas,running_replicas" });
+  const { rows: apps, error } = useRows(allowed("GET /apps", "/apps"), { fields: "name,namespace,status,replicas,running_replicas,domains,updated_at" });
+  const stacks = useRows(allowed("GET /stacks", "/stacks")).rows;
   const alerts = useRows(allowed("GET /alerts", "/alerts")).rows?.filter((alert) => alert.status !== "resolved");
   const events = useLive(allowed("GET /events", `/events?types=${CHANGES}&limit=${SHOWN}`)).data?.events;
   const health = useLive("/health", { every: 10 }).data;
@@ -37,6 +39,8 @@ export function Overview() {
   const state = health && html`<${Status} of=${health.status} tone=${health.status === "healthy" ? "good" : health.status === "degraded" ? "busy" : "bad"} />`;
   return html`<${Page} title="Overview" state=${state} command=${["status"]}>
     <${Problem} error=${error} />
+    <${Sites} stacks=${stacks ?? []} apps=${stacks ? (apps ?? []) : []} alerts=${alerts ?? []} />
+    ${alerts && alerts.length > 0 && html`<${Panel} title=${plural(alerts.length, "alert")} kind="warns"><${Alerts} rows=${alerts} /><//>`}
     <div class="tiles">
       ${nodes && html`<${NodeTiles} nodes=${nodes} />`}
       ${apps &&
@@ -44,7 +48,6 @@ export function Overview() {
           <${Meter} part=${started.length - unhealthy.length} whole=${started.length} label="Running apps"
             text=${apps.length > started.length ? `${apps.length - started.length} stopped` : plural(sum(apps, "running_replicas"), "replica")} /></a>`}
     </div>
-    ${alerts && alerts.length > 0 && html`<${Panel} title=${plural(alerts.length, "alert")} kind="warns"><${Alerts} rows=${alerts} /><//>`}
     ${apps?.length === 0 &&
     html`<${Empty} title="Nothing is running yet.">
         <p>Run an image, or paste a compose file.${nodes?.length === 1 && " With two more machines, the cluster survives the loss of one."}</p>
@@ -57,7 +60,7 @@ export function Overview() {
         <ul class="rows">
           ${unnamed.slice(0, SHOWN).map(
             (app) => html`<li key=${`${app.namespace}/${app.name}`}>
-              <a href=${to("apps", app.name, "", app.namespace)}>${app.name}</a><${Status} of=${app.status} /><span class="faint">${app.running_replicas}/${app.replicas}</span>
+              <a href=${to("apps", app.name, "", app.namespace)}>${app.namespace === "default" ? app.name : `${app.namespace}/${app.name}`}</a><${Status} of=${app.status} /><span class="faint">${app.running_replicas}/${app.replicas}</span>
             </li>`,
           )}
         </ul>
@@ -105,10 +108,11 @@ function NodeTiles({ nodes }) {
 
 /** @param {{event: any}} props */
 function Change({ event }) {
-  const { what, about, detail, href, tone } = described(event);
+  const { what, about: name, namespace, detail, href, tone } = described(event);
+  const about = ["", "default"].includes(namespace) || name.includes("/") ? name : `${namespace}/${name}`;
   return html`<li>
     <${Status} of=${what} tone=${tone} />
-    <span class="grow">${href ? html`<a href=${href}>${about}</a>` : about} <span class="faint">${detail}</span></span>
+    <span class="grow">${href ? html`<a href=${href}>${about}</a>` : about} <span class="faint">${withoutCommands(detail)}</span></span>
     <span class="faint"><${Ago} at=${event.data.timestamp} /></span>
   </li>`;
 }

@@ -11,16 +11,15 @@ import { Check } from "../parts/form.js";
 import { Icon } from "../parts/icon.js";
 import { Logs } from "../parts/logs.js";
 import { Page, Waiting } from "../parts/page.js";
-import { Empty, Meter, Problem, Status } from "../parts/state.js";
+import { Empty, Meter, Problem } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { ComposeForm } from "./deploy/compose-form.js";
 import { Contents } from "./stacks/contents.js";
 import { FileNote } from "./stacks/last-deploy.js";
 import { Previews } from "./stacks/previews.js";
-import { Deploys, SourceAction, Sync, shortHash } from "./stacks/source.js";
-
-/** Services that were rolled back run, but the stack is not what was asked for. @param {{stack: any}} props */
-const StackStatus = ({ stack }) => html`<span class="states"><${Status} of=${stack.status} />${stack.failed_updates.length > 0 && html`<${Status} of="deploy failed" tone="bad" />`}${stack.source && html`<${Sync} source=${stack.source} />`}</span>`;
+import { Protection, Survival } from "./stacks/protection.js";
+import { StackStatus } from "./stacks/sites.js";
+import { Deploys, SourceAction, shortHash } from "./stacks/source.js";
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
@@ -31,6 +30,7 @@ const COLUMNS = [
     value: (stack) => stack.apps,
     show: (stack) => html`<${Meter} part=${stack.running_apps} whole=${stack.apps} label="Running services" />`,
   },
+  { title: "Data", wide: true, value: (stack) => stack.protection, show: (stack) => html`<${Protection} of=${stack.protection} />` },
   since("Updated", "updated_at"),
 ];
 
@@ -59,6 +59,7 @@ function Stack({ name, tab }) {
     { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
     stack.source ? { path: "file", name: "Deploys", needs: "GET /cicd/pipelines/{id}" } : { path: "file", name: "Compose file", needs: "POST /deploy" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
+    { path: "survival", name: "Survival", needs: "GET /apps/{app_name}" },
     ...(stack.source ? [{ path: "previews", name: "Previews", needs: "GET /apps/{app_name}" }] : []),
   ]
     .filter((one) => may(one.needs, name))
@@ -74,6 +75,10 @@ function Stack({ name, tab }) {
         about="All its services stop until you start or deploy it again. Settings and volumes are kept." run=${() => post(`/stacks/${part(name)}/stop`)} />
       <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}
         about="The containers of all its services are replaced, and stopped services start." run=${() => post(`/stacks/${part(name)}/restart`)} />`}
+    ${stack.can_revert &&
+    !stack.source &&
+    html`<${Action} needs="PUT /apps/{app_name}" namespace=${name} label="Roll back" title=${`Roll back ${name}?`} command=${["stack", "rollback", name]} done=${`Rolling back ${name}`}
+      about="All services return to what they were before the last deploy. The data in volumes stays as it is, and a second rollback undoes this one." run=${() => post(`/stacks/${part(name)}/revert`)} />`}
     ${tab !== "file" && !stack.source && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${name} what="stack" name=${name}
       about=${`All its services are stopped and removed.${stack.source ? " It stops following its repository." : ""}`} command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
@@ -81,7 +86,7 @@ function Stack({ name, tab }) {
       <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
     <//>
   `;
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${tab ? undefined : ["stack", "info", name]}>
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${tab === "survival" ? ["stack", "survival", name] : tab ? undefined : ["stack", "info", name]}>
     <${Problem} error=${error} />
     ${tab === "logs"
       ? html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`
@@ -91,6 +96,8 @@ function Stack({ name, tab }) {
           : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`
         : tab === "previews"
           ? html`<${Previews} name=${name} />`
-          : html`<${Contents} stack=${stack} />`}
+          : tab === "survival"
+            ? html`<${Survival} title="What stops if a machine dies" path=${`/stacks/${part(name)}/survival`} namesNodes />`
+            : html`<${Contents} stack=${stack} />`}
   <//>`;
 }

@@ -43,7 +43,7 @@ const tabs = (/** @type {string} */ here) =>
   ].map((tab) => ({ ...tab, here: tab.href === here }));
 
 /** @param {{path: string[]}} props */
-export const Volumes = ({ path: [name] }) => (name ? html`<${Volume} key=${name} name=${name} />` : html`<${List} />`);
+export const Volumes = ({ path: [name, tab = ""] }) => (name ? html`<${Volume} key=${name} name=${name} tab=${tab} />` : html`<${List} />`);
 
 export const Backups = () => html`<${Page} title="Volumes" tabs=${tabs("backups")} command=${["volume", "backup-schedule", "ls"]}><${Schedules} /><//>`;
 

@@ -7,7 +7,7 @@ import { useRows } from "../core/live.js";
 import { to } from "../core/router.js";
 import { may } from "../core/session.js";
 import { Action } from "./dialog.js";
-import { Ago, Status, prose } from "./state.js";
+import { Ago, Status, prose, withoutCommands } from "./state.js";
 
 const SHOWN = 10;
 
@@ -17,6 +17,7 @@ const NAMED = ["apps", "nodes", "jobs", "pipelines", "certificates"];
 /** By kind: what helps, and the page about it. @type {Record<string, [string, string, string?]>} */
 export const REMEDIES = {
   "app-failing": ["Check the status and the logs of its replicas. If a change broke it, roll it back under Revisions.", "apps"],
+  "site-failing": ["Check the failing requests and the app's last lines.", "apps", "requests"],
   "rollout-failed": ["Check the logs of the failed replicas, correct the change and deploy again.", "apps", "revisions"],
   "new-image": ["Update the app with the same tag to roll the new image out.", "apps"],
   "poll-failed": ["Check the repository's address, its branch and the secret with its login. The cluster asks again each minute.", "pipelines"],
@@ -49,7 +50,7 @@ export const REMEDIES = {
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
   "address-stuck": ["Check the cloud provider's error message, or assign the address to a node in its console.", "machines"],
   "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
-  "backup-failed": ["The backup failed. Check the target of its schedule, and the secret.", "backups"],
+  "backup-failed": ["Check the target of its schedule, and the secret.", "backups"],
   "job-failed": ["Check the run's logs for the cause. The alert ends with the next successful run.", "jobs"],
   "pipeline-failed": ["Check the run's log for the step that failed.", "pipelines"],
   "vulnerable-image": ["Update the app to an image without these vulnerabilities.", ""],
@@ -82,18 +83,20 @@ export function Alerts({ rows }) {
   return html`<ul class="alerts">
     ${rows.slice(0, shown).map((alert) => {
       const [remedy, page, tab] = REMEDIES[alert.kind] ?? ["", ""];
-      const hasAdvice = alert.message.includes("`hivemind ");
+      const cause = (page && withoutCommands(alert.message)) || alert.message;
+      const commands = alert.message.slice(cause.length + 2);
       const isHomeless = alert.kind === "app-failing" && alert.message.includes("no node fits");
       const name = alert.subject.split("/").at(-1);
       return html`<li key=${alert.id}>
         <div>
           <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${alert.title}</b></p>
-          <p>${prose(alert.message)}</p>
-          ${remedy && !hasAdvice && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
+          <p>${prose(cause)}</p>
+          ${remedy && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
+          ${commands && html`<details class="more-fields"><summary>On the command line</summary><p>${prose(commands)}</p></details>`}
           <p class="faint">Started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</p>
         </div>
         <div class="actions">
-          ${page && html`<a class="button" href=${name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page}>View details</a>`}
+          ${page && html`<a class="button" href=${name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page}>${tab === "requests" ? "View requests" : "View details"}</a>`}
           ${!alert.acknowledged_by &&
           html`<${Action} needs="POST /alerts/{id}/acknowledge" namespace=${alert.namespace || undefined} label="Acknowledge" run=${() => post(`/alerts/${part(alert.id)}/acknowledge`)} />`}
           <${Action} needs="POST /silences" label="Silence" title="Silence this alert for 2 hours?" about="No notifications are sent for it. It stays visible here." command=${["alert", "silence", alert.id, "--for", "2h"]} run=${() => silence(alert)} done="Alert silenced for 2 hours" />

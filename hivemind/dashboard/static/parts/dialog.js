@@ -95,6 +95,10 @@ export function Action(props) {
     setBusy(true);
     setError("");
     try {
+      // Fields may have to store something first, such as a pasted secret.
+      const steps = /** @type {(() => Promise<unknown>)[]} */ ([]);
+      form.current?.dispatchEvent(new CustomEvent("prepare", { detail: steps }));
+      for (const step of steps) await step();
       const answer = /** @type {any} */ (await run());
       setShown(false);
       if (done) note(done);

@@ -131,3 +131,9 @@ export function useFields(first) {
     html`<${as} key=${name} label=${label} value=${values[name]} set=${setter(name)} ...${props} />`;
   return { values, field, reset: (/** @type {Partial<T>} */ given = {}) => setValues({ ...first, ...given }) };
 }
+
+/** The fields that most people leave as they are. @param {{children?: any}} props */
+export const MoreFields = ({ children }) => html`<details class="more-fields"><summary>More settings</summary><div class="pair">${children}</div></details>`;
+
+// The browser cannot show what is wrong with a field that is folded away.
+addEventListener("invalid", (event) => /** @type {Element} */ (event.target).closest("details")?.setAttribute("open", ""), true);

@@ -3,8 +3,8 @@
 import { ago, duration, exactly, words } from "../core/format.js";
 import { html, useEffect, useState } from "../core/html.js";
 
-const GOOD = "running ready healthy completed alive succeeded success active ok valid resolved done connected";
-const BAD = "failed lost unhealthy critical unreachable rolled_back engine_unavailable disk_full degraded error refused";
+const GOOD = "running ready healthy completed alive succeeded success active ok valid resolved done connected online survives";
+const BAD = "failed lost unhealthy critical unreachable rolled_back engine_unavailable disk_full degraded error refused offline";
 const QUIET = "stopped exited scaled_down pending unknown none info acknowledged suspended skipped cancelled canceled left waiting unused disabled";
 
 /** @param {string} status */
@@ -15,6 +15,12 @@ export function tone(status) {
 
 /** Text of the cluster, in which `words` are code. @param {string} text */
 export const prose = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+/** A message without its last clauses, from the first that names a command. Pages have buttons for these. @param {string} text */
+export function withoutCommands(text) {
+  const before = text.split("`hivemind ")[0];
+  return before === text ? text : before.slice(0, Math.max(0, ...["; ", ": ", ". "].map((mark) => before.lastIndexOf(mark))));
+}
 
 /** @param {{of: string, why?: string, tone?: string}} props `why`: the reason, shown beside the word */
 export const Status = ({ of, why, tone: given }) =>

@@ -31,11 +31,12 @@ const SPARE = 12;
  * @param {(row: any) => string} [props.href] the page of a row
  * @param {Record<string, (row: any) => string | null | undefined>} [props.filters] choices by their name
  * @param {any} [props.empty] shown instead of a table without rows, without actions: their dialogs would go when a row comes
+ * @param {(row: any) => any} [props.note] what stands below a row, across all columns; for lists that are shown whole
  * @param {any} [props.actions] beside the search
  * @param {boolean} [props.sorted] whether they are sorted by the first column at first
  * @param {boolean} [props.plain] without search and filters, for short lists within a page
  */
-export function Table({ label, rows, error = null, columns, id, href, filters = {}, empty, actions, plain = false, sorted = false }) {
+export function Table({ label, rows, error = null, columns, id, href, filters = {}, empty, actions, note, plain = false, sorted = false }) {
   const [search, setSearch] = useState("");
   const [chosen, setChosen] = useState(/** @type {Record<string, string>} */ ({}));
   const [order, setOrder] = useState({ column: -1, down: false });
@@ -102,7 +103,7 @@ export function Table({ label, rows, error = null, columns, id, href, filters = 
       ${actions}
     </div>`}
     ${found.length
-      ? html`<${Rows} ...${{ label, rows: found, columns, id, href, order, sort, plain }} />`
+      ? html`<${Rows} ...${{ label, rows: found, columns, id, href, order, sort, note, plain }} />`
       : html`<${Empty} title=${rows.length ? `No ${label} match.` : `No ${label}.`} />`}
   </div>`;
 }
@@ -120,7 +121,7 @@ function compare(one, other) {
 const textOf = (value) => (value === null || value === undefined || value === "" ? "–" : value);
 
 /** @param {any} props */
-function Rows({ label, rows, columns, id, href, order, sort, plain }) {
+function Rows({ label, rows, columns, id, href, order, sort, note, plain }) {
   const body = useRef(/** @type {HTMLElement | null} */ (null));
   const [range, setRange] = useState([0, 60]);
   useLayoutEffect(() => {
@@ -144,7 +145,7 @@ function Rows({ label, rows, columns, id, href, order, sort, plain }) {
       removeEventListener("resize", later);
     };
   }, [rows.length]);
-  const [first, last] = [Math.min(range[0], Math.max(0, rows.length - SPARE)), range[1]];
+  const [first, last] = note ? [0, rows.length] : [Math.min(range[0], Math.max(0, rows.length - SPARE)), range[1]];
   const open = (/** @type {MouseEvent} */ event) => {
     const target = /** @type {Element} */ (event.target);
     if (target.closest("a, button, input, select, dialog") || String(getSelection())) return;
@@ -155,8 +156,8 @@ function Rows({ label, rows, columns, id, href, order, sort, plain }) {
   const space = (/** @type {number} */ count) =>
     count > 0 && html`<tr class="space" aria-hidden="true"><td colspan=${columns.length} style=${{ height: `${count * ROW_PX}px` }}></td></tr>`;
   // Rows of equal height are needed only where some are left out.
-  return html`<div class=${`scroll ${rows.length < SPARE * 3 ? "few" : ""} ${plain ? "plain" : ""}`}>
-    <table aria-label=${label} aria-rowcount=${rows.length + 1}>
+  return html`<div class=${`scroll ${note || rows.length < SPARE * 3 ? "few" : ""} ${plain ? "plain" : ""}`}>
+    <table aria-label=${label} aria-rowcount=${note ? null : rows.length + 1}>
       <thead>
         <tr>
           ${columns.map(
@@ -174,14 +175,15 @@ function Rows({ label, rows, columns, id, href, order, sort, plain }) {
         ${space(first)}
         ${rows.slice(first, last).map(
           (/** @type {any} */ row, /** @type {number} */ at) =>
-            html`<tr key=${id(row)} class=${href ? "opens" : ""} aria-rowindex=${first + at + 2} onClick=${href && open}>
+            html`<tr key=${id(row)} class=${href ? "opens" : ""} aria-rowindex=${note ? null : first + at + 2} onClick=${href && open}>
               ${columns.map((/** @type {any} */ column, /** @type {number} */ place) => {
                 const content = column.show ? column.show(row) : textOf(column.value(row));
                 return html`<td key=${column.title} class=${kind(column, place)}>
                   ${place === 0 && href ? html`<a href=${href(row)}>${content}</a>` : content}
                 </td>`;
               })}
-            </tr>`,
+            </tr>
+            ${note && html`<tr key=${`note ${id(row)}`} class="below"><td colspan=${columns.length}>${note(row)}</td></tr>`}`,
         )}
         ${space(rows.length - last)}
       </tbody>

@@ -24,9 +24,12 @@ const FIGURES = [
   ["network_rx", "Network in", (value) => (value === null || value === undefined ? "–" : `${bytes(value)}/s`), 1024],
   ["network_tx", "Network out", (value) => (value === null || value === undefined ? "–" : `${bytes(value)}/s`), 1024],
   ["requests", "Requests", (value) => (value === null || value === undefined ? "–" : `${number(value)}/s`), 1],
+  ["errors", "Errors (5xx)", (value) => (value === null || value === undefined ? "–" : `${number(value)}/s`), 1],
+  ["response_time", "Response time", (value) => (value === null || value === undefined ? "–" : `${number(1000 * value)} ms`), 0.01],
   ["connections", "Connections", (value) => (value === null || value === undefined ? "–" : `${number(value)}/s`), 1],
 ];
 
+export const OF_REQUESTS = ["requests", "errors", "response_time"];
 const BINARY = ["memory", "network_rx", "network_tx"];
 
 /**
@@ -83,8 +86,9 @@ const has = (rows, field) => rows.some((row) => row[field]?.some((/** @type {num
  * @param {Record<string, unknown>} props.parameters of GET /history
  * @param {(name: string) => string} [props.nameOf] rows with the same name are added up, as are successive containers of a replica
  * @param {string} [props.title]
+ * @param {string[]} [props.only] the fields to show; by default all
  */
-export function Usage({ parameters, nameOf = (name) => name, title = "Usage" }) {
+export function Usage({ parameters, nameOf = (name) => name, title = "Usage", only }) {
   const [range, setRange] = useState(RANGES[0][1]);
   const { history, error } = useHistory(parameters, range);
   const rows = useMemo(() => {
@@ -96,7 +100,7 @@ export function Usage({ parameters, nameOf = (name) => name, title = "Usage" }) 
   const choice = html`<span class="choice" role="group" aria-label="Time">
     ${RANGES.map(([name, length]) => html`<button key=${name} type="button" aria-pressed=${range === length} onClick=${() => setRange(length)}>${name}</button>`)}
   </span>`;
-  const shown = FIGURES.filter(([field]) => rows.some(([, same]) => has(same, field)));
+  const shown = FIGURES.filter(([field]) => (!only || only.includes(field)) && rows.some(([, same]) => has(same, field)));
   return html`<${Panel} title=${title} actions=${choice} kind="usage">
     <${Problem} error=${error} />
     ${!history

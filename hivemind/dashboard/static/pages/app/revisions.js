@@ -1,7 +1,7 @@
 // The revisions of an app with their differences, and rollbacks.
 
 import { part, post } from "../../core/api.js";
-import { HIDDEN, differences, isVariable } from "../../core/differences.js";
+import { HIDDEN, differences, isCredential } from "../../core/differences.js";
 import { html, useState } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
@@ -11,8 +11,13 @@ import { Check } from "../../parts/form.js";
 import { StackNote } from "../../parts/stack-note.js";
 import { Ago, Loading, Problem, Status } from "../../parts/state.js";
 
-/** Old and new values of fields; null or undefined where there is none. @param {{rows: {field: string, before?: string | null, after?: string | null}[]}} props */
-export function Changes({ rows }) {
+/**
+ * Old and new values of fields; null or undefined where there is none.
+ * @param {{rows: {field: string, before?: string | null, after?: string | null}[], values?: boolean}} props `values`: whether passwords are shown
+ */
+export function Changes({ rows: given, values = false }) {
+  const hide = (/** @type {string | null | undefined} */ value) => (typeof value === "string" ? HIDDEN : value);
+  const rows = given.map((row) => (isCredential(row) && !values ? { ...row, before: hide(row.before), after: hide(row.after) } : row));
   const marked = (/** @type {string} */ sign, /** @type {string} */ field, /** @type {string} */ value) => value.split("\n").map((line) => `${sign} ${field}: ${line}\n`).join("");
   return html`<pre class="diff" tabindex="0">${rows.map(
     ({ field, before, after }) => html`<span>
@@ -21,11 +26,10 @@ export function Changes({ rows }) {
   )}</pre>`;
 }
 
-/** @param {{before: any, after: any, values?: boolean}} props `values`: whether those of variables are shown */
+/** @param {{before: any, after: any, values?: boolean}} props `values`: as for `Changes` */
 export const Differences = ({ before, after, values = false }) => {
-  const hide = (/** @type {string | undefined} */ value) => (value === undefined ? value : HIDDEN);
-  const rows = differences(before, after).map((row) => (isVariable(row.field) && !values ? { ...row, before: hide(row.before), after: hide(row.after) } : row));
-  return rows.length ? html`<${Changes} rows=${rows} />` : html`<p class="nothing">No settings changed.</p>`;
+  const rows = differences(before, after);
+  return rows.length ? html`<${Changes} rows=${rows} values=${values} />` : html`<p class="nothing">No settings changed.</p>`;
 };
 
 /** The spec of a revision, with the versions of config files and secrets that its replicas get. @param {any} revision */
@@ -41,10 +45,10 @@ export function Revisions({ app }) {
   const { rows, error } = useRows(`/apps/${part(name)}/history?namespace=${part(namespace)}`);
   if (!rows) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   const current = rows.find((row) => row.current);
-  const hides = rows.some((row) => Object.keys(row.spec.env ?? {}).length);
+  const hides = rows.some((row) => differences({}, row.spec).some(isCredential));
   // The first tab shows the rollout.
   const back = (/** @type {number} */ number) => goAfter(post(`/apps/${part(name)}/rollback`, { to: number }, { namespace }), to("apps", name, "", namespace));
-  return html`${hides && html`<div class="tools"><${Check} label="Show variable values" value=${values} set=${setValues} /></div>`}
+  return html`${hides && html`<div class="tools"><${Check} label="Show passwords" value=${values} set=${setValues} /></div>`}
   <ol class="revisions">
     ${rows.map((row, at) => {
       const before = rows[at + 1];

@@ -5,6 +5,7 @@ import { html } from "../../core/html.js";
 import { goAfter, to } from "../../core/router.js";
 import { inNamespace } from "../../parts/command.js";
 import { text } from "../../parts/settings.js";
+import { MoreFields } from "../../parts/form.js";
 import { SecretField } from "../../parts/secret-field.js";
 import { SpecAction, replace } from "../../parts/spec.js";
 
@@ -26,10 +27,10 @@ const PIPELINE = {
 
 /** @param {any} field @param {string} namespace */
 const usual = (field, namespace) => html`${field("repository", "Repository", { required: true, hint: "Such as https://github.com/user/repo or git@github.com:user/repo." })} ${field("branch", "Branch", { required: true })}
-  ${field("secret", "Secret", { as: SecretField, namespace, hint: "A secret with an access token or an SSH key, for private repositories." })} ${field("image", "Image", { hint: "The image that runs the commands, such as node:22." })}
+  ${field("secret", "Secret", { as: SecretField, namespace, hint: "An access token or SSH key, for private repositories." })} ${field("image", "Image", { hint: "The image that runs the commands, such as node:22." })}
   ${field("build", "Build command", { type: "area", more: { rows: 2 }, hint: "Such as npm ci && npm run build." })} ${field("test", "Test command", { type: "area", more: { rows: 2 }, hint: "Such as npm test." })}
-  ${field("reports", "Test reports", { hint: "The JUnit file or directory that the tests write." })} ${field("schedule", "Schedule", { hint: "Such as @daily. Leave empty to run only on new commits." })}
-  ${field("poll", "Polling interval", { hint: "How often to check for new commits, such as 5m. Leave empty to rely on a webhook." })}`;
+  <${MoreFields}>${field("reports", "Test reports", { hint: "The JUnit file or directory that the tests write." })} ${field("schedule", "Schedule", { hint: "Such as @daily. Leave empty to run only on new commits." })}
+  ${field("poll", "Polling interval", { hint: "How often to check for new commits, such as 5m. Leave empty to rely on a webhook." })}<//>`;
 
 export function NewPipeline() {
   const create = (/** @type {any} */ spec) => goAfter(post("/cicd/pipelines", spec), to("pipelines", spec.name, "", spec.namespace));

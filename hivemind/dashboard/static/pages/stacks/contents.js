@@ -1,4 +1,4 @@
-// What a stack consists of, and what else is in its namespace: services, volumes, backups, jobs and alerts.
+// What a stack consists of, and what else is in its namespace: addresses, services, volumes, backups, jobs and alerts.
 
 import { withQuery } from "../../core/api.js";
 import { html } from "../../core/html.js";
@@ -9,12 +9,15 @@ import { Alerts } from "../../parts/alerts.js";
 import { NAMESPACE } from "../../parts/columns.js";
 import { Panel } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
+import { OF_REQUESTS, Usage } from "../../parts/usage.js";
 import { COLUMNS as APPS } from "../apps.js";
+import { DomainState, Outside } from "../domains.js";
 import { COLUMNS as JOBS } from "../jobs.js";
 import { columnsOf } from "../volumes.js";
 import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { Schedules } from "../volumes/schedules.js";
 import { LastDeploy } from "./last-deploy.js";
+import { Protection } from "./protection.js";
 import { Source } from "./source.js";
 
 /** @param {{stack: any}} props */
@@ -27,12 +30,17 @@ export function Contents({ stack }) {
   const table = (/** @type {string} */ label, /** @type {string} */ page, /** @type {any[]} */ columns, /** @type {any} */ { rows, error }) =>
     html`<${Table} plain label=${label} rows=${rows} error=${error} columns=${columns.filter((one) => one !== NAMESPACE)} id=${(/** @type {any} */ row) => row.name}
       href=${(/** @type {any} */ row) => to(page, row.name, "", namespace)} empty=${html`<p class="nothing">No ${label}.</p>`} />`;
+  const domains = useRows(stack.urls.length ? withQuery("/domains", { namespace }) : null, { every: 10 }).rows ?? [];
+  const address = (/** @type {any} */ domain) =>
+    html`<li key=${domain.name}>${domain.name.startsWith("*") ? domain.url : html`<${Outside} url=${domain.url} />`}<${DomainState} domain=${domain} /><a class="more" href=${to("domains", domain.name)}>Manage</a></li>`;
   return html`
+    ${domains.length > 0 && html`<${Panel} title="Addresses"><ul class="addresses">${domains.slice(0, 20).map(address)}</ul><//>`}
     ${stack.source && html`<${Source} stack=${stack} />`}
     ${stack.services.length > 0 && html`<${LastDeploy} stack=${stack} />`}
     ${open.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${open} /><//>`}
     <${Panel} title="Services">${table("services", "apps", APPS, { rows: stack.services })}<//>
-    ${locate("/volumes") && html`<${Panel} title="Volumes">${table("volumes", "volumes", columnsOf(volumes.rows), { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}
+    ${stack.urls.length > 0 && may("GET /history", namespace) && html`<${Usage} parameters=${{ by: "app", namespace }} title="Visitors" only=${OF_REQUESTS} />`}
+    ${locate("/volumes") && html`<${Panel} title="Volumes" actions=${html`<${Protection} of=${stack.protection} />`}>${table("volumes", "volumes", columnsOf(volumes.rows), { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}
     ${locate("/backup-schedules") && Boolean(volumes.rows?.length) && html`<${Panel} title="Backups"><${Schedules} namespace=${namespace} /><//>`}
     ${locate("/jobs") && html`<${Panel} title="Jobs">${table("jobs", "jobs", JOBS, jobs)}<//>`}
   `;

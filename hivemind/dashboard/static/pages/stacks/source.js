@@ -7,6 +7,7 @@ import { goAfter, to } from "../../core/router.js";
 import { actions, since } from "../../parts/columns.js";
 import { Action } from "../../parts/dialog.js";
 import { Facts, Panel } from "../../parts/page.js";
+import { MoreFields } from "../../parts/form.js";
 import { SecretField } from "../../parts/secret-field.js";
 import { FILE, lines, text, variables } from "../../parts/settings.js";
 import { useSpec } from "../../parts/spec.js";
@@ -55,15 +56,17 @@ export function SourceAction({ pipeline, ...action }) {
     ${form(html`<div class="pair">
       ${!pipeline && field("name", "Name", { required: true, hint: "Also the stack's namespace.", more: { autofocus: true } })}
       ${field("repository", "Repository", { required: true, hint: "Such as https://github.com/user/repo." })} ${field("branch", "Branch", { required: true })}
+      ${field("secret", "Secret", { as: SecretField, namespace, hint: "An access token or SSH key, for private repositories." })}
+    </div>
+    <${MoreFields}>
       ${field("path", "Folder", { hint: "Leave empty for the root of the repository." })}
-      ${field("secret", "Secret", { as: SecretField, namespace, hint: "An access token or SSH key in the stack's namespace, for private repositories." })}
       ${field("poll", "Polling interval", { hint: "Such as 5m. Leave empty to rely on a webhook." })}
       ${field("status", "Commit statuses", { type: "choice", options: SERVERS, hint: "Shows each result beside its commit." })}
       ${field("variablesSecret", "Variables from a secret", { as: SecretField, namespace, hint: "A secret in the form of a .env file." })}
       ${field("variables", "Variables", { type: "area", more: { rows: 3 }, hint: "KEY=VALUE, one per line." })}
       ${field("secretVariables", "Secret variables", { type: "area", more: { rows: 3 }, hint: "KEY=SECRET, one per line." })}
       ${field("files", "Files", { type: "area", more: { rows: 2 }, hint: "Relative to the folder, one per line. Leave empty for the usual ones." })}
-    </div>`)}
+    <//>`)}
   <//>`;
 }
 

@@ -5,25 +5,29 @@ import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
-import { actions, code, since } from "../../parts/columns.js";
+import { may } from "../../core/session.js";
+import { appsOf } from "../../parts/apps.js";
+import { actions, since } from "../../parts/columns.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action, Delete } from "../../parts/dialog.js";
 import { Field, useFields } from "../../parts/form.js";
-import { Empty, Loading, Problem, Status } from "../../parts/state.js";
+import { replace } from "../../parts/spec.js";
+import { Empty, Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { Loss } from "./losses.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Schedule", value: (one) => one.name },
-  { title: "Last backup", value: (one) => one.status, show: (one) => html`<${Status} of=${one.suspended ? "suspended" : one.status} why=${one.status === "failed" ? one.last_error : one.skipped} />` },
+  { title: "Last backup", value: (one) => one.status, show: (one) => html`<${Status} of=${one.suspended ? "suspended" : one.status} />` },
   since("Last success", "last_success_at"),
-  { title: "Read back", value: (one) => one.verification, show: (one) => one.verification && html`<${Status} of=${one.verification} />` },
-  { title: "Contents", value: (one) => (one.contents === "files" ? "files" : `${one.contents} dump`) },
-  code("Cron", "schedule"),
+  { title: "Read back", wide: true, value: (one) => one.verification, show: (one) => one.verification && html`<${Status} of=${one.verification} />` },
   since("Next backup", "next_backup_at"),
-  code("Target", "target"),
 ];
+
+/** What is too long for a cell. @param {any} one */
+const describe = (one) => html`${(one.status === "failed" ? one.last_error : one.skipped) && html`<p class="problem">${prose(one.status === "failed" ? one.last_error : one.skipped)}</p>`}
+  <p class="faint">${one.contents === "files" ? "Files" : `${one.contents} dump`} to <code>${one.target}</code>, at <code>${one.schedule}</code></p>`;
 
 /** @param {{volume?: any, namespace?: string}} props with neither: those of all volumes */
 export function Schedules({ volume, namespace }) {
@@ -36,7 +40,7 @@ export function Schedules({ volume, namespace }) {
     : namespace
       ? html`<p class="nothing">No scheduled backups. Open a volume to schedule one.</p>`
       : html`<${Empty} title="No scheduled backups yet."><p>Open a volume to back it up to a directory or to S3 at fixed times.</p><a class="button" href="volumes">Go to volumes</a><//>`;
-  return html`<${Table} plain=${Boolean(volume || namespace)} label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} empty=${empty} />`;
+  return html`<${Table} plain=${Boolean(volume || namespace)} label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} empty=${empty} note=${describe} />`;
 }
 
 /** What happens to the data on a node that is away, after a space; "" if the node is not. @param {any} volume */
@@ -73,10 +77,39 @@ function RowActions({ schedule }) {
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
     <${Action} needs="POST /backup-schedules/{name}/verify" namespace=${namespace} label="Verify" disabled=${schedule.verification === "running"} run=${() => post(`${path}/verify${query}`)} done="The newest backup is being read back" />
+    <${EditSchedule} schedule=${schedule} path=${path + query} />
     <${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label=${schedule.suspended ? "Resume" : "Suspend"} run=${suspend} />
     <${Delete} needs="DELETE /backup-schedules/{name}" namespace=${namespace} what="schedule" name=${name} command=${["volume", "backup-schedule", "delete", name, ...where]}
       about="Existing backups are kept." path=${path + query} />
   `;
+}
+
+/** The times and the retention. The target and the passphrase stay, since the stored backups depend on them. @param {{schedule: any, path: string}} props */
+function EditSchedule({ schedule: { name, namespace }, path }) {
+  const { values: form, field, reset } = useFields({ schedule: "", zone: "", keep: "", verify: "" });
+  const [first, setFirst] = useState(/** @type {any} */ (null));
+  const open = () => {
+    setFirst(null);
+    get(path).then(({ spec }) => {
+      setFirst(spec);
+      reset({ schedule: spec.schedule, zone: spec.time_zone ?? "UTC", keep: String(spec.keep?.count ?? ""), verify: spec.verify_schedule ?? "" });
+    }, setFirst);
+  };
+  const isOpen = first && !(first instanceof Error);
+  const save = async () => {
+    if (!isOpen) throw new Error("The schedule was not read.");
+    const keep = { ...first.keep, count: form.keep ? Number(form.keep) : null };
+    await replace(path, { ...first, schedule: form.schedule.trim(), time_zone: form.zone.trim(), keep, verify_schedule: form.verify.trim() || null }, first, (answer) => answer.spec);
+  };
+  return html`<${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} opened=${open} run=${save} done="Schedule saved"
+    command=${["volume", "backup-schedule", "update", name, "--schedule", form.schedule, ...(form.keep ? ["--keep-count", form.keep] : []), ...inNamespace(namespace)]}>
+    ${isOpen
+      ? html`${field("schedule", "Schedule", { required: true, hint: "Such as 0 3 * * * or @daily." })} ${field("zone", "Time zone", { required: true })}
+          ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "With a lower number, the next backup deletes the older ones." })} ${field("verify", "Read back", { hint: "When to prove the newest backup, such as @weekly." })}`
+      : first
+        ? html`<${Problem} error=${first} />`
+        : html`<${Loading} />`}
+  <//>`;
 }
 
 /** The stored backups to choose from. @param {{path: string, value: string, set: (value: string) => void}} props */
@@ -90,8 +123,14 @@ function Stored({ path, value, set }) {
 const FIRST = { name: "", schedule: "0 3 * * *", keep: "7", target: "s3", directory: "", bucket: "", endpoint: "", region: "", key: "", secret: "", passphrase: "", contents: "files", app: "", dump: "", load: "" };
 const CONTENTS = [["files", "The volume's files"], ["postgres", "A dump of PostgreSQL"], ["mysql", "A dump of MySQL or MariaDB"], ["redis", "A dump of Redis or Valkey"], ["custom", "The output of a command"]];
 
+/** By the names of images. @type {[string, RegExp][]} */
+const DATABASES = [["postgres", /postgres|postgis|pgvector|timescale/], ["mysql", /mysql|mariadb|percona/], ["redis", /redis|valkey/]];
+
 /** @param {{volume: any}} props */
 export function NewSchedule({ volume }) {
+  const users = appsOf(volume.used_by);
+  const apps = useRows(users.length && may("GET /apps", volume.namespace) ? withQuery("/apps", { namespace: volume.namespace }) : null, { fields: "name,image" }).rows ?? [];
+  const [database] = DATABASES.find(([, image]) => apps.some((app) => users.includes(app.name) && image.test(app.image))) ?? [];
   const { values: form, field, reset } = useFields(FIRST);
   const s3 = form.target === "s3";
   const target = s3 ? { type: "s3", bucket: form.bucket, endpoint: form.endpoint, region: form.region, access_key_id: form.key, secret_access_key: form.secret } : { type: "directory", path: form.directory };
@@ -121,7 +160,8 @@ export function NewSchedule({ volume }) {
     ...(form.passphrase ? ["--passphrase-file", "passphrase.txt"] : []),
     ...inNamespace(volume.namespace),
   ];
-  return html`<${Action} needs="POST /backup-schedules" namespace=${volume.namespace} label="Schedule backups" title=${`Back up ${volume.name}`} wide command=${command} opened=${() => reset({ name: volume.name })} run=${save} done="Schedule created">
+  return html`<${Action} needs="POST /backup-schedules" namespace=${volume.namespace} label="Schedule backups" title=${`Back up ${volume.name}`} wide command=${command} opened=${() => reset({ name: volume.name, contents: database ?? "files" })} run=${save} done="Schedule created">
+    ${!dumps && users.length > 0 && !volume.in_pool && html`<p class="caution" role="note">The files are read while ${users.join(", ")} may change them. A database may not start from such a backup: choose a dump for it.</p>`}
     <div class="pair">
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("schedule", "Schedule", { required: true, hint: "In UTC, such as 0 3 * * * or @daily." })}
       ${field("contents", "Contents", { type: "choice", options: CONTENTS })}

@@ -1,7 +1,7 @@
 // One volume: what uses it, its backups and snapshots, and what can be done with its data.
 
 import { del, download, get, part, post, sendFile } from "../../core/api.js";
-import { bytes, number } from "../../core/format.js";
+import { bytes, plural } from "../../core/format.js";
 import { html, useEffect, useState } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
 import { goAfter, to, useNamespace } from "../../core/router.js";
@@ -15,6 +15,7 @@ import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { Copies, EditCopies, FOLLOW_LAGS, Promote } from "./copies.js";
+import { Files } from "./files.js";
 import { KeptCopiesOf } from "./kept.js";
 import { Loss, Undo } from "./losses.js";
 import { NewSchedule, Schedules, restoreNote } from "./schedules.js";
@@ -25,15 +26,18 @@ export const sizeOf = (volume) => (volume.size === null ? "no limit" : bytes(vol
 /** @param {{volume: any}} props */
 export const DataStatus = ({ volume: { status } }) => status && html`<${Status} of=${status} tone=${{ present: "good", missing: "bad", unreachable: "bad" }[/** @type {string} */ (status)] ?? "quiet"} />`;
 
-/** @param {{name: string}} props */
-export function Volume({ name }) {
+/** @param {{name: string, tab: string}} props */
+export function Volume({ name, tab }) {
   const namespace = useNamespace();
   const query = `?namespace=${part(namespace)}`;
   const { data: volume, error } = useLive(`/volumes/${part(name)}${query}`, FOLLOW_LAGS);
   const up = /** @type {[string, string][]} */ ([["Volumes", "volumes"]]);
   if (!volume) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const labels = Object.entries(volume.labels).map(([label, value]) => `${label}=${value}`);
-  return html`<${Page} title=${name} up=${up} actions=${html`<${Actions} volume=${volume} />`} command=${["volume", "info", name, ...inNamespace(namespace)]}>
+  const hasFiles = volume.type === "local" && volume.node_id && may("GET /volumes/{volume_name}/files", namespace);
+  const tabs = hasFiles ? [["", "Overview"], ["files", "Files"]].map(([path, title]) => ({ name: title, href: to("volumes", name, path, namespace), here: path === tab })) : undefined;
+  if (hasFiles && tab === "files") return html`<${Page} title=${name} up=${up} tabs=${tabs}><${Files} volume=${volume} /><//>`;
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${html`<${Actions} volume=${volume} />`} command=${["volume", "info", name, ...inNamespace(namespace)]}>
     <${Problem} error=${error} />
     ${volume.message && html`<p class="problem" role="alert">${prose(volume.message)}</p>`}
     <${Panel} title="General">
@@ -47,7 +51,7 @@ export function Volume({ name }) {
         ["Directory", volume.path],
         ["Filesystem", volume.filesystem],
         ["Mount options", volume.mount_options],
-        ["Copy of", volume.cloned_from],
+        [volume.snapshot ? "Snapshot of" : "Clone of", volume.cloned_from],
         ["Labels", labels.join(", ")],
         ["Created", html`<${Ago} at=${volume.created_at} />`],
         ["Used by", volume.used_by.length ? html`<${AppLinks} names=${appsOf(volume.used_by)} namespace=${namespace} />` : "no container"],
@@ -65,7 +69,7 @@ function Used({ path }) {
   const [text, setText] = useState("…");
   useEffect(() => {
     get(path).then(
-      (usage) => setText(`${bytes(usage.bytes)} in ${number(usage.files)} files`),
+      (usage) => setText(`${bytes(usage.bytes)} in ${plural(usage.files, "file")}`),
       (error) => setText(error.message),
     );
   }, [path]);
@@ -95,7 +99,7 @@ function Actions({ volume }) {
     ${local &&
     html`<${Action} needs="GET /volumes/{volume_name}/backup" namespace=${namespace} label="Download" title=${`Download ${name}`} command=${["volume", "backup", name, `${name}.backup`, ...where]}
         about="Downloads its files as a compressed tar archive, even while an app uses it. For a database, a dump may be safer." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} downloaded`} />
-      <${Action} needs="PUT /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${name} from a file?`} command=${["volume", "restore", name, file?.name ?? "FILE", ...where]}
+      <${Action} needs="PUT /volumes/{volume_name}/restore" namespace=${namespace} label="Restore from a file" confirm="Restore" kind="danger quiet" title=${`Restore ${name} from a file?`} command=${["volume", "restore", name, file?.name ?? "FILE", ...where]}
         about=${prose(`${(volume.status !== "missing" && used) || "All files in the volume are replaced by those of the backup."}`)} opened=${() => setFile(null)}
         run=${async () => {
           if (!file) throw new Error("Choose a file.");
@@ -107,9 +111,9 @@ function Actions({ volume }) {
       ${["missing", "unreachable"].includes(volume.status) &&
       html`<${Action} needs="POST /volumes/{volume_name}/reset" namespace=${namespace} label="Start empty" kind="danger quiet" title=${`Start ${name} empty?`} command=${["volume", "reset", name, ...where]}
         about=${prose(`Its apps start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} reset`} />`}
-      <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Copy" title=${`Copy ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${!volume.in_pool && used} opened=${() => setText("")}
+      <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Clone" title=${`Clone ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${!volume.in_pool && used} opened=${() => setText("")}
         run=${() => goAfter(post(`${path}/clone${query}`, { name: text.trim() }), to("volumes", text.trim(), "", namespace))}>
-        <${Field} label="Name of the copy" value=${text} set=${setText} required more=${{ autofocus: true }} />
+        <${Field} label="Name of the new volume" value=${text} set=${setText} required more=${{ autofocus: true }} />
       <//>
       ${volume.replication?.move?.reason === "move" &&
       html`<${Action} needs="DELETE /volumes/{volume_name}/move" namespace=${namespace} label="Cancel move" run=${() => del(`${path}/move${query}`)} done=${`${name} stays on ${volume.node_id}`} />`}
@@ -139,7 +143,8 @@ function Snapshots({ volume }) {
     { title: "Snapshot", value: (/** @type {any} */ one) => one.name },
     since("Created", "created_at"),
     rowActions(
-      (one) => html`<${Action} needs="POST /volumes/{volume_name}/rollback" namespace=${namespace} label="Restore" title=${`Restore ${name} from ${one.name}?`} command=${["volume", "rollback", name, one.name, ...where]}
+      (one) => html`${may("GET /volumes/{volume_name}/files", namespace) && html`<a class="button" href=${to("volumes", one.name, "files", namespace)}>Files</a>`}
+        <${Action} needs="POST /volumes/{volume_name}/rollback" namespace=${namespace} label="Roll back" title=${`Roll ${name} back to ${one.name}?`} command=${["volume", "rollback", name, one.name, ...where]}
           about=${used} run=${() => post(`${path}/rollback${query}`, { snapshot: one.name })} done=${`${name} restored`}>
           <${Loss} name=${name} namespace=${namespace} order=${{ by: "rollback", snapshot: one.name }} />
         <//>
