@@ -46,6 +46,11 @@ GIVEN = {
     "machines": "hivemind run --name db -n shop hivemind/whoami",
     "owners": "hivemind pipeline create web --repository https://git.invalid/ann/web",
     "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf",
+    "site-health": """
+        echo '<h1>Sorry</h1>' > sorry.html
+        echo 'services: {web: {image: hivemind/whoami, x-hivemind: {routes: ["http://shop.example.com=80"]}}}' > s.yml
+        hivemind stack deploy -f s.yml shop
+    """,
     "volume-backups": """
         echo secret > key.txt
         hivemind run --name db -n shop -v data:/data hivemind/whoami

@@ -33,6 +33,7 @@ PROCESS = (
     "secrets",
     "settings",
     "several-networks",
+    "site-health",
     "storage-pool",
     "tenants",
     "troubleshooting",
