@@ -59,7 +59,10 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
         warn_of_new_app(session, body["name"])
     show_result(session.output, answer, f"{body['name']} is {'starting' if detach else 'deployed'}.")
-    for url in list_urls(body, _find_public_server(session)) if session.output == "table" else ():
+    if session.output != "table":
+        return
+    publishes = any(port.get("host_port") for port in body.get("ports") or ())
+    for url in list_urls(body, _find_public_server(session) if publishes else ""):
         print_remark(f"{body['name']} is published at {url}")
 
 
