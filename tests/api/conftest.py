@@ -317,6 +317,7 @@ class FakeNodes:
             images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),
             images.PRUNE: lambda node, request: world.images.prune(node, **asdict(request)),
             volumes.USAGE: lambda node, name: world.volumes.usage(node, name),
+            volumes.LIST_FILES: lambda node, request: world.volumes.list_files(node, request.name),
             volumes.COPY: lambda node, request: world.volumes.copy(node, *astuple(request)),
             volumes.FETCH: lambda node, request: world.volumes.fetch(node, *astuple(request)),
             volumes.ARRIVED: lambda node, name: world.volumes.arrived(node, name),

@@ -9,7 +9,9 @@ from typing import Any
 import trio
 
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
+from runtime.volumes.browsing import Directory, FileEntry
 from runtime.volumes.folder_plan import SyncReport
+from runtime.volumes.gateway import FileRequest, WrittenFile
 from runtime.volumes.mirrors.services import MirrorStatus
 from runtime.volumes.results import (
     ArrivedData,
@@ -56,6 +58,14 @@ class FakeVolumes:
             send.send_nowait(piece)
         send.close()
         yield receive
+
+    async def list_files(self, node_id: str, name: str) -> Directory:
+        size = (await self.usage(node_id, name)).size_bytes
+        return Directory([FileEntry(name="data", type="file", size=size, modified_s=0.0, version="1")], 1)
+
+    async def write_file(self, node_id: str, request: FileRequest, pieces: AsyncIterator[bytes]) -> WrittenFile:
+        self.held[node_id, request.name] = b"".join([piece async for piece in pieces])
+        return WrittenFile((await self.list_files(node_id, request.name)).entries[0], "")
 
     def read_file(self, node_id: str, name: str, path: str) -> Any:
         return self.backup(node_id, name, path)

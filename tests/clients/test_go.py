@@ -24,6 +24,8 @@ PROGRAMS = Path(__file__).parent / "go"
 WITHOUT_METHOD = {"GET /docs", "GET /openapi.json", "POST /graphql", "DELETE /volumes/{}", "POST /cicd/webhooks/{}"}
 FOR_PROMETHEUS = {"GET /metrics/targets", "GET /containers/{}/metrics"}
 STREAMED = {
+    "GET /volumes/{}/file",
+    "PUT /volumes/{}/file",
     "GET /stream/events",
     "GET /containers/{}/logs",
     "GET /apps/{}/logs",

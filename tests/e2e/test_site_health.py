@@ -19,11 +19,13 @@ import pytest
 import yaml
 
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
-from tests.support.program_images import NGINX_IMAGE, POSTGRES_IMAGE, missing_programs, nginx_archive, postgres_archive
+from tests.support.program_images import missing_programs, nginx_archive, postgres_archive
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.haproxy, pytest.mark.timeout(1800)]
 
+NGINX_IMAGE, POSTGRES_IMAGE = "nginx:site", "postgres:with-psql"
+"""Other tests of the same hosts have other images under the usual names."""
 PATIENCE_S = 240.0
 HEALTHY_S = float(os.environ.get("HIVEMIND_HEALTHY_S", "300"))
 NGINX = """
@@ -56,7 +58,7 @@ def cluster_options() -> tuple[str, ...]:
 def _images(lab):
     if missing := missing_programs():
         pytest.skip(f"not installed: {missing} (Debian: apt-get install {missing})")
-    for archive in (nginx_archive(), postgres_archive(clients=["psql"])):
+    for archive in (nginx_archive(NGINX_IMAGE), postgres_archive(POSTGRES_IMAGE, clients=["psql"])):
         for host in lab.hosts:
             host.engine.load_image(archive)
 
@@ -198,7 +200,6 @@ def test_no_break_stays_green(cluster, tmp_path, figure, is_all):
     }
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(Shop.start, shops.values()))
-    assert shops["upstream"].run("app", "requests", "web").count("hivemind-probe") == 0
     with ThreadPoolExecutor(len(shops)) as pool:
         times = {name: pool.submit(watch_break, shops[name], kind) for name, kind in kinds.items()}
         times |= {name: pool.submit(watch_bad_deploy, shops[name], **each) for name, each in mistakes.items()}

@@ -188,4 +188,5 @@ def test_all_fields_with_such_words_are_known() -> None:
                 yield from words(choice)
 
     fields = [field for each in types.values() for field in each.get("properties", {}).items()]
-    assert {name for name, schema in fields if {"off", "no"} & set(words(schema))} == set(_WORD_FIELDS)
+    # A route's `probe` is a path or the word, so its schema lists no values.
+    assert {"probe", *(name for name, schema in fields if {"off", "no"} & set(words(schema)))} == set(_WORD_FIELDS)

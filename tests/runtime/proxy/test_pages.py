@@ -9,11 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.domain_page import MAX_PAGE_BYTES, DomainPage
-from runtime.proxy.config import CHALLENGES
+from runtime.proxy.config import CHALLENGES, QUIET_HEADER
 from tests.runtime.proxy.test_config import target
 from tests.runtime.proxy.test_guards import HTTP, HTTPS, proxy
 from tests.support import traefik
 from tests.support.certificates import self_signed
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.haproxy
 FRONT = "127.0.0.9"
@@ -61,6 +62,7 @@ def ask(tmp_path_factory):
                 with httpx2.Client(transport=httpx2.HTTPTransport(local_address=client, verify=False)) as session:
                     return session.get(url, headers=headers, extensions={"sni_hostname": host}, timeout=30)
 
+            ask.folder = folder
             yield ask
 
 
@@ -112,3 +114,13 @@ def test_hsts_is_sent_only_over_https(ask):
 def test_a_challenge_that_the_proxy_in_front_has_redirected_does_not_reach_the_app(ask):
     """It goes to the node's API, which does not run here."""
     assert ask("secure.test", f"{CHALLENGES}token", tls=True, client=FRONT).status_code == 503
+
+
+def test_only_the_node_itself_keeps_a_request_out_of_the_log(ask):
+    def read_log():
+        return "".join(file.read_text() for file in ask.folder.glob("*log"))
+
+    for client, kind in (("127.0.0.1", "genuine"), ("127.0.0.8", "forged")):
+        ask("plain.test", f"/200/text/{kind}", client=client, **{QUIET_HEADER: "1"})
+    wait_until(lambda: "forged" in read_log(), 30, "the line of the later request")
+    assert "genuine" not in read_log()
