@@ -7,6 +7,7 @@ connections, and its successor makes each client send a packet, which its own ke
 from __future__ import annotations
 
 import ipaddress
+import time
 from collections.abc import Callable, Collection, Iterable
 
 import structlog
@@ -69,9 +70,8 @@ class Takeovers:
                 for address in held:
                     if (inherited := self._known.pop(address, [])) and not self._is_handed_over(address):
                         nursery.start_soon(_reset, address, inherited)
-                    began_s = trio.current_time()
-                    report = await trio.to_thread.run_sync(_read_connections, address)
-                    pause_s = max(pause_s, (trio.current_time() - began_s) / _MOST_SHARE)
+                    report, cpu_s = await trio.to_thread.run_sync(_measure_reading, address)
+                    pause_s = max(pause_s, cpu_s / _MOST_SHARE)
                     for node_id in self._list_others(address):
                         if told.get((address, node_id)) != report:
                             told[address, node_id] = report
@@ -84,6 +84,12 @@ class Takeovers:
         except GatewayError as error:
             told.pop((report.address, node_id), None)
             log.debug("connections_not_told", node=node_id, reason=str(error))
+
+
+def _measure_reading(address: str) -> tuple[OpenConnections, float]:
+    """Also return the seconds of CPU. By the clock, waiting 0.1 s for a core would delay the next report by 5 s."""
+    began_s = time.thread_time()
+    return _read_connections(address), time.thread_time() - began_s
 
 
 def _read_connections(address: str) -> OpenConnections:
