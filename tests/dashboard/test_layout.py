@@ -37,6 +37,8 @@ MEASURE = """() => {
   while (texts.nextNode()) {
     const text = texts.currentNode.data.trim(), parent = texts.currentNode.parentElement;
     if (!text || !parent.checkVisibility() || parent.closest(".unseen, option, textarea, .xterm, .uplot")) continue;
+    // Long lists draw only the rows in sight, which must have one height, so they end long texts with an ellipsis.
+    if (parent.closest(".scroll:not(.few) td")) continue;
     const range = document.createRange();
     range.selectNodeContents(texts.currentNode);
     const lines = [...range.getClientRects()].filter((line) => line.width > 0);
