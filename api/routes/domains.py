@@ -57,11 +57,15 @@ async def list_domains(call: Call) -> Response:
     return await call.paginate(list_domain_names(state, call.identity.reach(get_read_need("apps")), namespace), item)
 
 
+def _explain_missing(domain: str) -> NotFound:
+    return NotFound(f"there is no domain {domain!r}: no app that you may see has a route for it")
+
+
 async def get_domain(call: Call) -> Response:
     """Get a domain with its routes, its certificate, and the nodes that answer it."""
     context, domain = call.read_context, ascii_domain(call.path["domain"])
     if domain not in context.domains:
-        raise NotFound(f"there is no domain {domain!r}: no app that you may see has a route for it")
+        raise _explain_missing(domain)
     return Response(_detail(context, domain))
 
 
@@ -83,7 +87,7 @@ async def update_domain(call: Call) -> Response:
     routed = call.read_context.domains.get(domain, ())
     apps = {app.name: app for app, _ in routed}
     if not apps:
-        raise NotFound(f"there is no domain {domain!r}: no app that you may see has a route for it")
+        raise _explain_missing(domain)
     for app in apps.values():
         call.require(app.spec.namespace)
     if (size := len((body.page or "").encode())) > MAX_PAGE_BYTES:

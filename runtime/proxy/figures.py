@@ -124,7 +124,7 @@ class RequestFigures:
         async with self._reading:
             if trio.current_time() - self._read_s < max_age_s:
                 return self.totals
-            earlier = {target: list(counts) for target, counts in self._probes.items()}
+            earlier = set(self._probes)
             try:
                 processes = await self._haproxy.processes()
                 workers = () if processes is None else processes.workers
@@ -139,8 +139,7 @@ class RequestFigures:
             self.totals = _continued(self.totals, now if before is None else before, now, self._probes)
             self._read_s = trio.current_time()
             # A probe that had ended before this reading is in it, or never will be. A later one may be in the next.
-            left = {target: list(counts) for target, counts in self._probes.items() if any(counts)}
-            self._probes = {target: counts for target, counts in left.items() if target not in earlier}
+            self._probes = {key: counts for key, counts in self._probes.items() if any(counts) and key not in earlier}
             return self.totals
 
     async def _ask(self, worker: int) -> _Worker | None:

@@ -82,25 +82,24 @@ def _translate_verb(
     stack = [*names, *(value for flag, value in project if flag in _FILE), "."][0]
     flags, services = _split_flags(given)
     of_stack = ["--namespace", stack]
+    of_file = [*names[:1], *(part for flag, value in project if flag not in _NAME for part in (flag, value))]
     match verb:
         case "down" if services:
             return Meaning(
                 answer=f"`down` is for all services of a file: `hivemind rm -n {stack} {services[0]}` deletes one"
             )
         case "up" if "--dry-run" in given:
-            others = [part for flag, value in project if flag not in _NAME for part in (flag, value)]
             ignored = [f"{each} is ignored: all services are compared" for each in services]
-            return Meaning(["stack", "diff", *names[:1], *others], warnings=ignored)
+            return Meaning(["stack", "diff", *of_file], warnings=ignored)
         case _ if "--dry-run" in flags and verb not in ("run", "exec"):
             return Meaning(answer="only `up` has a dry run, which is `hivemind stack diff`")
         case "images":
             return Meaning(["stack", "info", stack, *flags])
         case _ if verb in _READING:
-            others = [part for flag, value in project if flag not in _NAME for part in (flag, value)]
             chosen = [part for service in services for part in ("--only", service)]
             flags += ["--prune"] if verb == "up" and "--remove-orphans" in given else []
             flags = [flag for flag in flags if "--wait" not in given or flag not in ("-d", "--detach")]
-            return Meaning(["stack", "deploy" if verb == "up" else "config", *names[:1], *others, *flags, *chosen])
+            return Meaning(["stack", "deploy" if verb == "up" else "config", *of_file, *flags, *chosen])
         case "down":
             return Meaning(["stack", "rm", stack, *flags], may_lack=True)
         case "ps" if "--services" in flags:
