@@ -15,6 +15,8 @@ full curl curl
 full debootstrap debootstrap
 full gcc gcc
 full - libc6-dev
+full - locales
+full - tzdata
 full - libnetfilter-queue-dev
 full dig bind9-dnsutils
 full - wireguard-go
@@ -44,13 +46,16 @@ virtual qemu-system-x86_64 qemu-system-x86
 virtual qemu-img qemu-utils
 virtual mkfs.ext4 e2fsprogs
 '
-# Each line: the first tier that needs it; the name of its folder and variable; its package at conda-forge.
+# Each line: the first tier that needs it; the name of its folder and variable; its package at conda-forge; and
+# its program, if that is not named as the package.
 conda_programs='
 full trivy trivy=0.70
 full gitea gitea=1.25
+full postgres18 postgresql=18 postgres
+soak postgres14 postgresql=14 postgres
 soak traefik traefik=3.7
 soak compose docker-compose=5.5
-soak sops go-sops=3.13
+soak sops go-sops=3.13 sops
 '
 
 # Prints the lines of a table that the tier needs, without their first column.
@@ -80,11 +85,10 @@ ensure_programs() {
       debian+=(${packages//,/ })
     fi
   done < <(select_programs "$1" "$debian_programs")
-  while read -r name release; do
+  while read -r name release program; do
     variable=HIVEMIND_TEST_${name^^}
     [ -z "${!variable:-}" ] || continue
-    program=${release%=*}
-    export "$variable=$root/.venv-$name/bin/${program#go-}"
+    export "$variable=$root/.venv-$name/bin/${program:-${release%=*}}"
     [ -x "${!variable}" ] || conda+=("$name $release")
   done < <(select_programs "$1" "$conda_programs")
 
