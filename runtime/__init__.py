@@ -7,6 +7,7 @@ engine/         the interface to container engines, with Docker and the embedded
 health/         health probes of running containers
 data_mounts/    secrets and configs in containers
 volumes/        named volumes: mounts, data and backups
+databases/      apps that are databases: confirmed commits, the archive of their WAL, restores and upgrades
 images/         the images on this node: lists, pulls and removes them
 builds/         builds images from a Dockerfile
 pipelines/      executes the runs of pipelines

@@ -32,6 +32,7 @@ from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
 _RESOURCES = {
     "backup_schedules": "volumes",
     "config_files": "config-files",
+    "databases": "apps",
     "kept_copies": "volumes",
     "pipelines": "apps",
     "runs": "jobs",
@@ -58,7 +59,9 @@ def map_named_variables(path: str) -> Mapping[str, str]:
     """Map the variables of a route's `path` that hold names to their tables: {"name": "jobs"} for
     ``/jobs/{name}/runs/{run_id}``."""
     pairs = re.findall(r"([\w-]+)/\{(\w+)\}", path)
-    return {variable: table for part, variable in pairs if (table := part.replace("-", "_")) in NAMED_TABLES}
+    # A database has the name of its app.
+    tables = {variable: "apps" if part == "databases" else part.replace("-", "_") for part, variable in pairs}
+    return {variable: table for variable, table in tables.items() if table in NAMED_TABLES}
 
 
 class Names(Struct, frozen=True):

@@ -15,6 +15,7 @@ from msgspec import Struct
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
 from api.resources.address_survey import AddressSurvey
+from api.resources.database_survey import DatabaseSurvey
 from api.resources.listing import Listing
 from api.resources.mirror_survey import MirrorSurvey
 from api.resources.names import get_read_need
@@ -46,11 +47,12 @@ class ReadContext:
         self.deploy_watch_s = deps.deploy_watch_s
         self.mirrors = MirrorSurvey(self.state)
         self.addresses = AddressSurvey(self.state)
+        self.databases = DatabaseSurvey()
         self._nodes = deps.nodes
 
     async def ask_nodes(self, timeout_s: float = math.inf) -> bool:
         """Fetch what the items so far have wanted from nodes. Return whether they must be made again."""
-        fetches = [survey.fetch for survey in (self.mirrors, self.addresses) if survey.is_wanted]
+        fetches = [survey.fetch for survey in (self.mirrors, self.addresses, self.databases) if survey.is_wanted]
         if not fetches:
             return False
         async with trio.open_nursery() as nursery:

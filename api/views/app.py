@@ -35,6 +35,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
+from consensus.model.database import DatabaseKind, WithoutCopy
 from consensus.model.devices import GpuCount
 from consensus.model.findings import ABOUT_PORTS
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
@@ -303,6 +304,8 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     virtual_services: list[VirtualService] = field(default_factory=list)
     service_links: bool = False
     image_updates: ImageUpdates | None = None
+    database: DatabaseKind | None = None
+    without_copy: WithoutCopy = "continue"
     image_check: ImageCheckView | None = None
     image_scans: list[ImageScanView] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)

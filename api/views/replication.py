@@ -11,6 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Handover, Promotion, Setback, VolumeGroup, VolumePolicy
 from consensus.queries.copy_records import is_away
+from consensus.queries.databases import explain_unconfirmed
 from consensus.queries.volume_groups import (
     explain_kept_apps,
     find_group,
@@ -150,6 +151,7 @@ def make_replication(
     copies = list_copies(state, group, read_rounds, with_zones=with_zones)
     tasks = (state.tasks[task_id] for name in group.volumes for task_id in users.get(name, ()))
     obstacle = _explain_manual_failover(group, policy, copies) or explain_kept_apps(state, tasks)
+    obstacle = obstacle or _explain_unconfirmed(state, group, copies)
     return ReplicationView(
         wanted=policy.copies,
         ready=sum(copy.state in ("writing", "ready") for copy in copies),
@@ -250,6 +252,13 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
     if "late" in states:
         return f"the lag is above max_loss ({policy.max_loss_s:g} s)"
     return "no copy is complete yet" if "syncing" in states else "the nodes with the copies are away"
+
+
+def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:
+    """Return why none of the ready copies has all commits of the group's databases; "" if one has."""
+    return min(
+        (explain_unconfirmed(state, group, copy.node_id) for copy in copies if copy.state == "ready"), default=""
+    )
 
 
 def _make_move(handover: Handover | None) -> OngoingMoveView | None:

@@ -51,6 +51,7 @@ user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
 volume_data.py     other data for volumes; copy_record.py: the records of their copies
 volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
+database.py        databases and the streams of their WAL; database_data.py: their restores and major upgrades
 wording.py         the words of refusals while nodes of the latest release may be in the cluster
 """
 
@@ -77,6 +78,8 @@ from consensus.apply import (
     cluster_image,
     config_file,
     copy_record,
+    database,
+    database_data,
     deployment,
     domain,
     encryption,
@@ -191,7 +194,16 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RewindSchedules: clock.rewind,
     commands.KeepForUndo: copy_record.keep_for_undo,
     commands.ExpireKeptCopy: copy_record.expire,
-    commands.UndoVolume: volume_data.undo,
+    commands.UndoVolume: database_data.undo,
+    commands.ReportDatabase: database.report,
+    commands.ForgetDatabase: database.forget,
+    commands.OpenWalStream: database.open_stream,
+    commands.ConfirmWalStream: database.confirm_stream,
+    commands.RestoreDatabase: database_data.restore,
+    commands.BeginMajorUpgrade: database_data.begin_upgrade,
+    commands.PassUpgradeCheck: database_data.pass_check,
+    commands.AbortMajorUpgrade: database_data.abort_upgrade,
+    commands.FinishMajorUpgrade: database_data.finish_upgrade,
     commands.EndDumpLoad: volume_data.end_load,
     commands.BeginVerification: backup.begin_verification,
     commands.EndVerification: backup.end_verification,

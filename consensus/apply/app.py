@@ -7,6 +7,7 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
+from consensus.apply import database
 from consensus.apply.data_pins import newest_versions, pinned, unknown_data
 from consensus.apply.draft import Draft
 from consensus.apply.http_route import domain_port_conflict, route_conflict
@@ -33,6 +34,7 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
 from consensus.queries.confinement import confines
+from consensus.queries.databases import explain_upgrading
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.followed_apps import record_followed
 from consensus.queries.stop_order import has_dependents
@@ -183,6 +185,8 @@ def not_scalable(app: App) -> Refusal | None:
 
 def out_of_bounds(app: App, replicas: int) -> Refusal | None:
     """Refuse a number that `autoscale` does not allow, or with which two replicas would write to an unshared volume."""
+    if app.spec.database is not None and replicas > 1:
+        return conflict(f"replicas: expected 1 at most, got {replicas}: app {app.name!r} is a database")
     own = {mount.name for mount in app.spec.all_volumes if mount.per_replica}
     written = app.spec.written_volumes.items()
     alone = next((name for name, shared in written if shared is False and name not in own), None)
@@ -219,6 +223,8 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     if refusal is not None:
         return refusal
     previous = app.spec.replicas
+    if command.replicas > previous and (upgrading := explain_upgrading(draft.state, app.name)):
+        return conflict(upgrading)
     if command.reason:
         noted = _by_autoscale(draft, app, command)
         if isinstance(noted, Refusal):
@@ -320,6 +326,7 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     if app is None:
         return not_found("app", command.name)
     end_with_app(draft, app)
+    database.forget_app(draft, app.name)
     draft.delete_app(app)
     if app.name in draft.state.app_volumes:
         # The volumes stay. As with Docker, a new app of this name starts with new ones.

@@ -31,6 +31,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
 from consensus.queries.confinement import confines
+from consensus.queries.databases import explain_other_major, explain_upgrading
 from consensus.queries.writers import list_single_writer_volumes
 
 WAITING = 20
@@ -155,7 +156,15 @@ def _unfit(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
         or domain_port_conflict(draft, spec)
         or route_conflict(draft, spec)
         or dependency_cycle(draft, spec)
+        or _unfit_for_data(draft, spec)
     )
+
+
+def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
+    if upgrading := explain_upgrading(draft.state, spec.name):
+        return conflict(upgrading)
+    other = explain_other_major(draft.state, spec)
+    return conflict(f"image: {other}") if other else None
 
 
 def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:

@@ -21,6 +21,7 @@ from consensus.model.app import App, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import REMEMBERED, AuditNote, AuditRecord
 from consensus.model.cluster import Cluster
+from consensus.model.database import Database
 from consensus.model.deployment import Deployment
 from consensus.model.event import Event, EventPosition, EventType
 from consensus.model.image_update import ImageCheck
@@ -246,6 +247,11 @@ class Draft:
             self._forget_image_check(app)
         elif app.name not in self.state.image_checks:
             self.put(ImageCheck(app=app.name))
+        database = self.state.databases.get(app.name)
+        if app.spec.database is not None and database is None:
+            self.put(Database(app=app.name, namespace=app.spec.namespace))
+        elif app.spec.database is None and database is not None and database.data is None:
+            self.delete(Database, app.name)
 
     def _forget_image_check(self, app: App) -> None:
         if app.name in self.state.image_checks:

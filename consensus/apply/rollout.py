@@ -50,6 +50,7 @@ _NOT_OF_REPLICAS = (
     "virtual_services",
     "service_links",
     "image_updates",
+    "without_copy",
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")

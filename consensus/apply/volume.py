@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup, cluster_image, copy_record, update_snapshot, volume_group
+from consensus.apply import backup, cluster_image, copy_record, database, update_snapshot, volume_group
 from consensus.apply.draft import Draft
 from consensus.commands import CreateVolume, DeleteVolume, RemoveImageName, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
@@ -26,6 +26,8 @@ def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
     for mount in spec.all_volumes:
         if mount.name not in draft.state.volumes and not mount.per_replica:
             draft.put(Volume(name=mount.name, namespace=spec.namespace, created_at_s=draft.time_s))
+    if isinstance(spec, AppSpec) and spec.database is not None:
+        database.protect_volumes(draft, spec)
 
 
 def volume_taken(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
@@ -107,6 +109,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     refusal = None if command.force else used_by(volume.name, draft.state.list_volume_users(volume.name))
     if refusal is None:
         backup.forget_of(draft, volume.name)
+        database.forget_volume(draft, volume.name)
         update_snapshot.forget_volume(draft, volume)
         volume_group.leave_group(draft, volume.name, deleted=True)
         copy_record.delete_data(draft, volume)

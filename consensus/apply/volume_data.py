@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from consensus.apply import copy_record, volume_group
@@ -117,23 +119,43 @@ def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
 
 def _go_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
     """Give the volume a kept copy while its apps run, and replace their replicas. A refusal has changed nothing."""
-    state, name = draft.state, short(volume.name)
-    if not copy.found or is_away(state, copy.node_id):
+    if not copy.found or is_away(draft.state, copy.node_id):
         return conflict(f"the earlier data is on node {copy.node_id}, which is away or has not reported it yet")
+    return _restart_users(draft, volume, copy.node_id, lambda: _put_back(draft, volume, copy, order))
+
+
+def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, order: Undo) -> Refusal | None:
+    """Give the volume a new copy while its apps run, and replace their replicas."""
+    state, volume = draft.state, draft.state.volumes[name]
+    if is_away(state, node_id) or copy_id(engine_name) in state.discarded_copies:
+        return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
+    if loading := explain_loading(state, volume):
+        return conflict(f"{loading}: wait for its end")
+
+    def switch() -> None:
+        volume_group.exchange_data(draft, name, node_id, engine_name)
+        _switch(draft, volume, node_id, engine_name, line=draft.mint(), order=order)
+
+    return _restart_users(draft, volume, node_id, switch)
+
+
+def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[[], None]) -> Refusal | None:
+    """Call `switch`, which gives the volume data on `node_id`, and replace the replicas that have the present data."""
+    state, name = draft.state, short(volume.name)
     users = [task for task in list_active_users(state, volume.name) if task.node_id is not None]
     if run := next((task.run for task in users if task.run), ""):
         return conflict(f"volume {name!r} is used by run {run}: wait for its end")
-    if volume.node_id not in (None, copy.node_id) and not is_away(state, str(volume.node_id)):
+    if volume.node_id not in (None, node_id) and not is_away(state, str(volume.node_id)):
         others = set(list_with_data(state, find_companions(state, volume.name), str(volume.node_id))) - {volume.name}
         if others:
             return conflict(
-                f"the earlier data is on node {copy.node_id}, and volume {short(min(others))!r}, which is mounted with"
-                f" {name!r}, is on node {volume.node_id}: move the volumes to node {copy.node_id} first"
+                f"the earlier data is on node {node_id}, and volume {short(min(others))!r}, which is mounted with"
+                f" {name!r}, is on node {volume.node_id}: move the volumes to node {node_id} first"
             )
-    _put_back(draft, volume, copy, order)
+    switch()
     for task in users:
         # The other replicas of a global app have data of their own.
-        if task.id in draft.state.tasks and task.node_id in (volume.node_id, copy.node_id):
+        if task.id in draft.state.tasks and task.node_id in (volume.node_id, node_id):
             retire(draft, task)
     return None
 

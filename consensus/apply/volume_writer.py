@@ -30,6 +30,7 @@ from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
+from consensus.queries.databases import explain_unconfirmed
 from consensus.queries.undo import explain_loading
 from consensus.queries.volume_groups import (
     can_have_pool,
@@ -249,6 +250,8 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict(f"node {to!r} is away, or has no copy")
     if not failover.ordered and (spread := explain_spread(draft.state, group.volumes, [to])):
         return conflict(spread)
+    if not failover.ordered and (unconfirmed := explain_unconfirmed(draft.state, group, to)):
+        return conflict(unconfirmed)
     if refusal := _check_copies(draft, group.volumes, command.engine_names):
         return refusal
     for each in list_placed_users(draft.state, group):

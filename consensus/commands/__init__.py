@@ -41,6 +41,7 @@ second_factor.py   the second factors of users
 user.py            users and their credentials
 volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
 domain.py          the observations of domains, and their pages
+database.py        databases: the streams of their WAL, their restores and their major upgrades
 """
 
 # AnyCommand lists what this package exports, so there is no `__all__`.
@@ -113,6 +114,17 @@ from consensus.commands.cluster import (
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.cluster_image import Holders as Holders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
+from consensus.commands.database import (
+    AbortMajorUpgrade,
+    BeginMajorUpgrade,
+    ConfirmWalStream,
+    FinishMajorUpgrade,
+    ForgetDatabase,
+    OpenWalStream,
+    PassUpgradeCheck,
+    ReportDatabase,
+    RestoreDatabase,
+)
 from consensus.commands.deployment import (
     AdvanceDeployment,
     CreateDeployment,
@@ -475,6 +487,15 @@ AnyCommand = (
     | SetOwnership
     | ReportDomains
     | SetDomainPage
+    | AbortMajorUpgrade
+    | BeginMajorUpgrade
+    | ConfirmWalStream
+    | FinishMajorUpgrade
+    | ForgetDatabase
+    | OpenWalStream
+    | PassUpgradeCheck
+    | ReportDatabase
+    | RestoreDatabase
     | StepCaRotation
     | RecordPullRequest
     | EndPreview

@@ -57,6 +57,17 @@ from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, For
 from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRotation
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
+from consensus.commands.database import (
+    AbortMajorUpgrade,
+    BeginMajorUpgrade,
+    ConfirmWalStream,
+    FinishMajorUpgrade,
+    ForgetDatabase,
+    OpenWalStream,
+    PassUpgradeCheck,
+    ReportDatabase,
+    RestoreDatabase,
+)
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.domain import ReportDomains, SetDomainPage
 from consensus.commands.image_scan import RecordImageScan
@@ -273,6 +284,8 @@ OWNERS = 5
 """From this level on, whatever acts without a request has an owner, and stops when that person lacks the rights."""
 OBSERVED_DOMAINS = 5
 """From this level on, nodes report the responses of domains, and know their pages, compression and HSTS."""
+DATABASES = 5
+"""From this level on, an app can be a database, whose commits a copy confirms."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -400,6 +413,15 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     SetOwnership: OWNERS,
     ReportDomains: OBSERVED_DOMAINS,
     SetDomainPage: OBSERVED_DOMAINS,
+    AbortMajorUpgrade: DATABASES,
+    BeginMajorUpgrade: DATABASES,
+    ConfirmWalStream: DATABASES,
+    FinishMajorUpgrade: DATABASES,
+    ForgetDatabase: DATABASES,
+    OpenWalStream: DATABASES,
+    PassUpgradeCheck: DATABASES,
+    ReportDatabase: DATABASES,
+    RestoreDatabase: DATABASES,
     StepCaRotation: 5,
     EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,
@@ -460,6 +482,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Port, "service_port"): 3,
     (Port, "host_address"): 3,
     (HttpRoute, "login"): ROUTE_LOGINS,
+    (AppSpec, "database"): DATABASES,
+    (AppSpec, "without_copy"): DATABASES,
     (HttpRoute, "compress"): OBSERVED_DOMAINS,
     (HttpRoute, "hsts"): OBSERVED_DOMAINS,
     (HttpRoute, "probe"): OBSERVED_DOMAINS,
@@ -589,6 +613,9 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.POLL_FAILED: OBSERVED_SYNC,
     AlertKind.OWNER_LOST: OWNERS,
     AlertKind.SITE_FAILING: OBSERVED_DOMAINS,
+    AlertKind.COMMITS_UNCONFIRMED: DATABASES,
+    AlertKind.ARCHIVE_LATE: DATABASES,
+    AlertKind.ARCHIVE_GAP: DATABASES,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

@@ -52,6 +52,7 @@ tls_settings.py      whom the cluster trusts when it connects to other servers
 secret_references.py  what stands for a secret value in the texts of a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
+database.py          apps that are databases, whose commits a copy confirms
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
 node.py              nodes

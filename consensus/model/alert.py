@@ -61,6 +61,9 @@ class AlertKind(enum.StrEnum):
     CLOCK_WRONG = "clock-wrong"
     OWNER_LOST = "owner-lost"
     SITE_FAILING = "site-failing"
+    COMMITS_UNCONFIRMED = "commits-unconfirmed"
+    ARCHIVE_LATE = "archive-late"
+    ARCHIVE_GAP = "archive-gap"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

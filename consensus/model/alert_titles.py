@@ -47,6 +47,9 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.CLOCK_WRONG: "Clock of {resource} is wrong",
     AlertKind.OWNER_LOST: "Automation of {resource} has stopped",
     AlertKind.SITE_FAILING: "Site of {subject} is failing",
+    AlertKind.COMMITS_UNCONFIRMED: "No copy confirms the commits of {subject}",
+    AlertKind.ARCHIVE_LATE: "WAL archive of {subject} is late",
+    AlertKind.ARCHIVE_GAP: "WAL archive of {subject} has a gap",
 }
 """`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
 _WITHOUT_KIND = "Notice"

@@ -10,6 +10,7 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from consensus.model.autoscale import Autoscale
+from consensus.model.database import DatabaseKind, WithoutCopy
 from consensus.model.dependency import Dependency, dependency_problems
 from consensus.model.health_check import HealthCheck, PortName
 from consensus.model.http_route import HttpRoute, route_problems
@@ -141,6 +142,10 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         virtual_services: services whose names lead to their virtual addresses, and these only to ready replicas, as in
             Kubernetes.
         image_updates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
+        database: `postgres` if the app is a PostgreSQL server. Its commits are then confirmed by a copy of its volume,
+            and its backups can go back to any second.
+        without_copy: what such a database does while no copy can confirm its commits: `continue` alone, with an alert
+            and without a failover by itself, or `wait`.
     """
 
     mode: Literal["replicated", "global"] = "replicated"
@@ -163,6 +168,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     endpoint_mode: EndpointMode | None = None
     virtual_services: list[VirtualService] = field(default_factory=list)
     image_updates: ImageUpdates | None = None
+    database: DatabaseKind | None = None
+    without_copy: WithoutCopy = "continue"
 
     @property
     def own_endpoint_mode(self) -> EndpointMode | None:
@@ -343,6 +350,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             if not self.resolve_image:
                 yield "image_updates", "expected none without resolve_image: the app would have no digest to compare"
         yield from dependency_problems(self.name, self.depends_on)
+        yield from self._database_problems()
         if self.most_replicas > 1:
             problem = f"expected true or nothing: up to {self.most_replicas} replicas write it"
             for i, mount in enumerate(self.volumes):
@@ -360,6 +368,13 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.routes:
             tcp_ports = {port.container_port for port in self.ports if port.protocol == "tcp"}
             yield from route_problems(self.routes, tcp_ports, self.tcp_port_names)
+
+    def _database_problems(self) -> Iterator[tuple[str, str]]:
+        if self.database is None:
+            if self.without_copy != "continue":
+                yield "without_copy", "expected only together with database"
+        elif self.is_global or self.most_replicas > 1:
+            yield "database", "expected an app with one replica: copies of its volume take the place of further servers"
 
     def _virtual_service_problems(self) -> Iterator[tuple[str, str]]:
         if not self.virtual_services:

@@ -9,6 +9,7 @@ from msgspec import Struct
 from consensus.commands import (
     AnyCommand,
     Batch,
+    BeginMajorUpgrade,
     CreateDeployment,
     CreateJob,
     DeployApp,
@@ -17,7 +18,7 @@ from consensus.commands import (
 )
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
-from consensus.model.image import pinned
+from consensus.model.image import image_fields, pinned
 from consensus.model.image_pin import named_images
 from consensus.model.image_scan import LOCAL, Finding, ImageScan, registry_of, scan_key
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
@@ -140,6 +141,8 @@ def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
             yield Brought(spec.namespace, find_new_images(state, spec.name, list_images(spec)))
         case CreateDeployment(app=name, change=change, strategy=strategy):
             yield from _list_changed_images(state, name, change, strategy)
+        case BeginMajorUpgrade(app=name, to=to):
+            yield from _list_changed_images(state, name, Change(**image_fields(to)), None)
         case ExecuteDeployment(deployment_id=deployment_id) if deployment_id in state.deployments:
             deployment = state.deployments[deployment_id]
             yield from _list_changed_images(state, deployment.app, deployment.change, deployment.strategy)

@@ -105,7 +105,10 @@ _SPECS = ("apps", "jobs", "specs")
 _NAMED = ("apps", "jobs", "services", "volumes", "secrets", "config_files", "certificates", "pipelines")
 
 IN_NAMESPACE: Mapping[str, Lookup[Any]] = _declare_all(
-    (*_NAMED, "specs", "cluster_images", "deployments", "kept_copies", "network_policies", "pipeline_runs"),
+    (
+        *(*_NAMED, "specs", "cluster_images", "databases", "deployments"),
+        *("kept_copies", "network_policies", "pipeline_runs"),
+    ),
     "namespace",
     lambda row: (row.namespace,),
 )
@@ -125,6 +128,10 @@ BY_NETWORK = _declare_all(
 )
 """By table: by the name of each network, and by the name with the namespace."""
 BY_PRIORITY_CLASS = _declare_all(_SPECS[:2], "priority class", lambda spec: filter(None, (spec.priority_class,)))
+DATABASES_BY_VOLUME: Lookup[str] = _declare(
+    "databases", "volume", lambda _, row: () if row.data is None else (row.data.volume,)
+)
+DATABASE_SPECS: Lookup[SpecKey] = _declare("specs", "database", lambda _, spec: filter(None, (spec.database,)))
 APPS_BY_DEPENDENCY: Lookup[str] = _declare("apps", "dependency", lambda _, app: (d.app for d in app.spec.depends_on))
 APPS_BY_WILDCARD: Lookup[str] = _declare("apps", "wildcard", lambda _, app: map(wildcard_of, app.spec.domains))
 """By the wildcards that cover their domains."""

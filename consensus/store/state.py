@@ -29,6 +29,7 @@ from consensus.model.cluster import Cluster
 from consensus.model.cluster_image import ClusterImage, ImageVersion, found_version, image_id
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
+from consensus.model.database import Database
 from consensus.model.deployment import Deployment, shares
 from consensus.model.domain_health import DomainHealth
 from consensus.model.image import digest_in
@@ -208,6 +209,7 @@ class State(Struct, frozen=True, kw_only=True):
     last_deploys: Annotated[Map[str, StackCheckpoint], Table(key="stack", level=5)] = Map()
     ownerships: Annotated[Map[str, Ownership], Table(key="id", level=5)] = Map()
     domain_health: Annotated[Map[str, DomainHealth], Table(key="domain", level=5)] = Map()
+    databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

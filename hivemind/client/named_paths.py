@@ -9,6 +9,7 @@ NOUNS = (
     "/certificates",
     "/cicd/pipelines",
     "/config-files",
+    "/databases",
     "/helm/releases",
     "/jobs",
     "/security/secrets",

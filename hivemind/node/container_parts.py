@@ -22,6 +22,9 @@ from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.data_mounts.memory_folder import folder_of_node
+from runtime.databases.helpers import Helpers
+from runtime.databases.node import NodeDatabases
+from runtime.databases.watch import WatchDeps
 from runtime.gateway.client import ContainerGateway
 from runtime.gateway.local import NodeContainers
 from runtime.history.sampler import READ_USAGE, UsageSampler
@@ -37,6 +40,7 @@ from runtime.volumes.backups.dumps import DumpCommands
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
+from runtime.volumes.fence.override import OverrideFile
 from runtime.volumes.folders.copies import FolderCopies
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
@@ -150,6 +154,7 @@ class ContainerParts:
             unseal=keys.member_keys.unseal,
             urls=urls,
             commands=dump_commands,
+            find_witness=lambda spec: self.databases.find_witness(spec),
         )
         self.dump_restores = DumpRestores(
             backups,
@@ -173,6 +178,20 @@ class ContainerParts:
             cleaner=self.agent.volume_cleaner,
             pulls=images.pulls,
             caught_up=caught_up,
+            complete=lambda *arguments: self.databases.receivers.complete(*arguments),
+        )
+        database_deps = WatchDeps(
+            fsm=fsm,
+            proposer=core.proposer,
+            nodes=core.nodes,
+            engine=core.engine,
+            backups=backups,
+            find_link=self.mirrors.find_link,
+            is_unfenced=OverrideFile(config.data_dir).taken.exists,
+        )
+        helpers = Helpers(core.engine, images.pulls, core.identity.cluster_id, node_id)
+        self.databases: NodeDatabases = NodeDatabases(
+            database_deps, helpers, volume_data, self.mirrors.store, config.data_dir, caught_up
         )
         self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
@@ -189,6 +208,7 @@ class ContainerParts:
             Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
             Part("volume-copies", self.mirrors.run),
+            Part("databases", self.databases.run),
             Part("copy-watch", self.copy_watch.run),
             Part("dump-restores", self.dump_restores.run),
             Part("usage-history", self.usage.run),

@@ -20,6 +20,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from runtime import labels
+from runtime.databases.settings import SWITCH
 from runtime.engine.base import (
     OF_CONTAINER,
     ContainerPort,
@@ -27,6 +28,7 @@ from runtime.engine.base import (
     ImageCheck,
     ImageRef,
     LogRotation,
+    Mount,
     PortProtocol,
 )
 from runtime.engine.errors import InvalidSpec
@@ -144,6 +146,9 @@ def container_spec(
     )
     if container is spec:
         own = msgspec.structs.replace(own, ports=_ports(spec))
+        if spec.database is not None:
+            switch = Mount(kind="tmpfs", source="", target=SWITCH, size_bytes=4096, mode=0o555)
+            own = msgspec.structs.replace(own, mounts=(*own.mounts, switch))
     return msgspec.structs.replace(own, network=f"{OF_CONTAINER}{joins}") if joins else _connected(own, replica)
 
 

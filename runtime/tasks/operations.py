@@ -18,6 +18,7 @@ from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery, DataUnavailable
 from runtime.data_mounts.plan import NOTHING, Delivered
+from runtime.databases.versions import check_major
 from runtime.engine.base import ContainerSpec, ContainerState, Engine, PullProgress
 from runtime.engine.errors import (
     ContainerNotFound,
@@ -277,6 +278,8 @@ class Operations:
         )
         self._files.require_safe_mounts(container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)
+        if side is None and spec.database is not None and image is not None:
+            await check_major(spec, image, self._volumes)
         data = await self._deliver(task_id, container)
         wanted = data.added_to(container_spec(replica, container, image=image, joins=operation.network_of))
         own = {labels.TASK: task.id}

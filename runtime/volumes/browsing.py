@@ -64,7 +64,7 @@ def split_path(path: str) -> list[str]:
 
 def list_directory(root: Path, path: str) -> Directory:
     """Raises PathMissing, PathRefused and OSError."""
-    with _enter(root, split_path(path)) as folder, os.scandir(folder) as found:
+    with enter(root, split_path(path)) as folder, os.scandir(folder) as found:
         names = [(not each.is_dir(follow_symlinks=False), each.name) for each in found]
         entries = []
         for _, name in heapq.nsmallest(MOST_ENTRIES, names):
@@ -76,7 +76,7 @@ def list_directory(root: Path, path: str) -> Directory:
 def open_file(root: Path, path: str) -> IO[bytes]:
     """Open a regular file for reading. Raises PathMissing, PathRefused and OSError."""
     with _enter_parent(root, path) as (folder, name):
-        return os.fdopen(_open_regular(folder, name, path, os.O_RDONLY), "rb")
+        return os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb")
 
 
 def write_file(
@@ -104,7 +104,7 @@ def write_file(
                     keep()
                     old = _check_version(folder, name, path, version)
                 if old is not None and in_place:
-                    _overwrite(_open_regular(folder, name, path, os.O_WRONLY), new)
+                    _overwrite(open_regular(folder, name, path, os.O_WRONLY), new)
                 else:
                     owner = old or os.fstat(folder)
                     os.fchown(new.fileno(), owner.st_uid, owner.st_gid)
@@ -127,7 +127,7 @@ def _overwrite(descriptor: int, new: IO[bytes]) -> None:
 
 
 @contextmanager
-def _enter(root: Path, names: list[str]) -> Iterator[int]:
+def enter(root: Path, names: list[str]) -> Iterator[int]:
     """Yield the descriptor of a directory."""
     folder = os.open(root, _DIRECTORY & ~os.O_NOFOLLOW)
     try:
@@ -151,11 +151,11 @@ def _enter_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
     """Yield the descriptor of a file's directory, and its name."""
     if not (names := split_path(path)):
         raise PathRefused("path: expected the path of a file, got the volume's root")
-    with _enter(root, names[:-1]) as folder:
+    with enter(root, names[:-1]) as folder:
         yield folder, names[-1]
 
 
-def _open_regular(folder: int, name: str, path: str, flags: int) -> int:
+def open_regular(folder: int, name: str, path: str, flags: int) -> int:
     """Opening a device or a pipe has effects, so the file is examined first, by a descriptor that opens nothing."""
     try:
         handle = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)

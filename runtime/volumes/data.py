@@ -116,7 +116,7 @@ class VolumeData:
             directory = self._directory(name, found)
             if not moving and await _fits_snapshot(name, found):
                 directory = await stack.enter_async_context(self._freezing(name, directory))
-            pieces = ArchivePieces(name, directory, compression, finish)
+            pieces = ArchivePieces(name, directory, compression, finish, is_snapshot=directory != Path(found.path))
             failure: Exception | None = None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(pieces.make)
@@ -172,6 +172,48 @@ class VolumeData:
                 done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
                 await trio.to_thread.run_sync(write_base, directory, base)
         return ArrivedData(done.size_bytes, done.files, new)
+
+    @asynccontextmanager
+    async def drafting(
+        self, name: str, like: str, *, is_clone: bool = False, is_kept: bool = True
+    ) -> AsyncIterator[VolumeState]:
+        """Yield a new copy for `name` with the settings of the volume `like`, whose containers may run meanwhile.
+
+        It is removed if the block fails. Otherwise the caller must have the cluster record it.
+
+        Args:
+            is_clone: whether it begins as a snapshot of `like`, and not empty.
+            is_kept: False to remove it in any case.
+        """
+        source = await self.locate(like) if is_clone else None
+        if source is not None and not await _fits_snapshot(like, source):
+            raise VolumeUnsupported(f"no snapshot of volume {like!r} can be taken")
+        new = self._provider.new_name(name, pooled=self._goes_to_pool(name, like))
+        async with self._filling(name, new):
+            with self._engine_errors():
+                if source is None:
+                    created = await self._provider.create_copy(name, new, like=like)
+                else:
+                    created = await self._provider.create_from(name, new, Path(source.path), like=like)
+            yield created
+            if is_kept:
+                with disk_errors(name):
+                    await trio.to_thread.run_sync(btrfs.sync, self._directory(name, created))
+            else:
+                await self._remove_unfilled(name, new)
+
+    async def unpack(self, name: str, copy: VolumeState, pieces: AsyncIterator[bytes]) -> None:
+        """Give an empty copy from `drafting` the contents of an archive."""
+        with disk_errors(name):
+            read = cast(IO[bytes], ThreadReader(pieces))
+            await trio.to_thread.run_sync(read_archive, self._directory(name, copy), read)
+
+    @asynccontextmanager
+    async def holding_unused(self, name: str) -> AsyncIterator[VolumeState]:
+        """Yield the live copy, which no container uses or begins to use within the block."""
+        async with self.holding_still(name):
+            await self._provider.uses.refuse_users(name)
+            yield await self.locate(name)
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
@@ -448,12 +490,19 @@ class ArchivePieces(AsyncIterator[bytes]):
     """The pieces of an archive. A worker thread packs them, at most a few pieces ahead of the reader.
 
     `finish` is called after the last piece is packed. If it raises VolumeError, the archive is incomplete.
-    After the last piece, `warning` is that of `write_archive`.
+    After the last piece, `warning` is that of `write_archive`. `is_snapshot`: whether all files are of one instant.
     """
 
     def __init__(
-        self, name: str, directory: Path, compression: Compression, finish: Callable[[], Awaitable[None]]
+        self,
+        name: str,
+        directory: Path,
+        compression: Compression,
+        finish: Callable[[], Awaitable[None]],
+        *,
+        is_snapshot: bool = False,
     ) -> None:
+        self.is_snapshot = is_snapshot
         self.warning = ""
         self._finish = finish
         self._name = name

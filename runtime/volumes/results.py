@@ -8,6 +8,7 @@ VolumeError
 ├── ArchiveRefused       the archive is incomplete or damaged, or the directory was deleted while it was read
 ├── VolumeStorageFull    temporary: the disk of the volume's node has no room
 ├── DumpFailed           the command that makes or loads a dump has failed, or could not run
+├── DatabaseFailed       PostgreSQL could not restore or convert the data
 ├── BackupMissing        there is no such schedule, or no backup of that name
 └── BackupStoreFailed    the store of scheduled backups does not answer, or refuses
 """
@@ -87,6 +88,10 @@ class DumpFailed(VolumeError):
     code: ClassVar[str] = "dump"
 
 
+class DatabaseFailed(VolumeError):
+    code: ClassVar[str] = "database"
+
+
 class BackupMissing(VolumeError):
     code: ClassVar[str] = "no_backup"
 
@@ -113,6 +118,7 @@ KINDS = (
     ArchiveRefused,
     VolumeStorageFull,
     DumpFailed,
+    DatabaseFailed,
     BackupMissing,
     BackupStoreFailed,
 )

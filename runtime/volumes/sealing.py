@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import IO
 
+from msgspec import Struct
 from nacl import pwhash, secret, utils
 from nacl.bindings import crypto_secretstream as stream
 from nacl.exceptions import CryptoError
@@ -20,7 +21,7 @@ OPERATIONS, MEMORY_BYTES = pwhash.argon2id.OPSLIMIT_MODERATE, pwhash.argon2id.ME
 """The parameters of argon2id. They are part of the format."""
 _LENGTH_BYTES = 4
 _MOST_BYTES = PIECE_BYTES + stream.crypto_secretstream_xchacha20poly1305_ABYTES
-_SALT_BYTES = pwhash.argon2id.SALTBYTES
+SALT_BYTES = pwhash.argon2id.SALTBYTES
 _HEADER_BYTES = stream.crypto_secretstream_xchacha20poly1305_HEADERBYTES
 _FINAL = stream.crypto_secretstream_xchacha20poly1305_TAG_FINAL
 
@@ -29,25 +30,30 @@ class SealBroken(Exception):
     """The passphrase is wrong, or the sealed archive is damaged or truncated."""
 
 
-def _key(passphrase: bytes, salt: bytes) -> bytes:
-    return pwhash.argon2id.kdf(
-        secret.SecretBox.KEY_SIZE,
-        passphrase,
-        salt,
-        opslimit=OPERATIONS,
-        memlimit=MEMORY_BYTES,
+class Key(Struct, frozen=True):
+    """The key of a passphrase with one salt. Many archives may share it, since each has a random header."""
+
+    salt: bytes
+    secret: bytes
+
+
+def derive_key(passphrase: bytes, salt: bytes) -> Key:
+    """Take about a second and 256 MiB of memory."""
+    derived = pwhash.argon2id.kdf(
+        secret.SecretBox.KEY_SIZE, passphrase, salt, opslimit=OPERATIONS, memlimit=MEMORY_BYTES
     )
+    return Key(salt, derived)
 
 
 class Sealer:
-    """Encrypts a stream of bytes. Deriving the key in the constructor takes about a second and 256 MiB of memory."""
+    """Encrypts a stream of bytes. With a passphrase, the constructor derives a key."""
 
-    def __init__(self, passphrase: bytes) -> None:
+    def __init__(self, passphrase: bytes | Key) -> None:
         self._waiting = bytearray()
         self._state = stream.crypto_secretstream_xchacha20poly1305_state()
-        salt = utils.random(_SALT_BYTES)
-        header = stream.crypto_secretstream_xchacha20poly1305_init_push(self._state, _key(passphrase, salt))
-        self._out = bytearray(MAGIC + salt + header)
+        key = passphrase if isinstance(passphrase, Key) else derive_key(passphrase, utils.random(SALT_BYTES))
+        header = stream.crypto_secretstream_xchacha20poly1305_init_push(self._state, key.secret)
+        self._out = bytearray(MAGIC + key.salt + header)
 
     def seal(self, data: bytes) -> bytes:
         """Add plain data, and return the sealed bytes that are ready."""
@@ -71,13 +77,14 @@ class Sealer:
         return out
 
 
-def opened(sealed: IO[bytes], passphrase: bytes) -> Iterator[bytes]:
+def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
     """Decrypt a sealed archive, of which MAGIC was read already. Yields plain pieces, and raises SealBroken."""
-    salt, header = _exactly(sealed, _SALT_BYTES), _exactly(sealed, _HEADER_BYTES)
+    salt, header = _exactly(sealed, SALT_BYTES), _exactly(sealed, _HEADER_BYTES)
     state = stream.crypto_secretstream_xchacha20poly1305_state()
     tag = -1
     try:
-        stream.crypto_secretstream_xchacha20poly1305_init_pull(state, header, _key(passphrase, salt))
+        key = passphrase if isinstance(passphrase, Key) else derive_key(passphrase, salt)
+        stream.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key.secret)
         while length := _exactly(sealed, _LENGTH_BYTES):
             size = int.from_bytes(length, "big")
             if size > _MOST_BYTES:

@@ -51,13 +51,21 @@ def why_no_databases() -> str | None:
 
 @contextmanager
 def open_site(
-    folder: Path, *, options: Sequence[str] = (), disk_bytes: int | None = None, rate_limited: bool = False
+    folder: Path,
+    *,
+    options: Sequence[str] = (),
+    disk_bytes: int | None = None,
+    rate_limited: bool = False,
+    archives: Sequence[bytes] = (),
 ) -> Iterator[Site]:
-    """Start a lab with a cluster. With `disk_bytes`, each data directory is a file system of that size in memory."""
+    """Start a lab with a cluster, whose hosts have the images in `archives`, by default those of both databases.
+
+    With `disk_bytes`, each data directory is a file system of that size in memory.
+    """
     with ExitStack() as stack:
         stack.callback(remove_pools, folder)
         lab = stack.enter_context(Lab(3))
-        for archive in (postgres_archive(), sqlite_archive()):
+        for archive in archives or (postgres_archive(), sqlite_archive()):
             for host in lab.hosts:
                 host.engine.load_image(archive)
         cluster = LabCluster(lab, data_dir=folder, options=options, rate_limited=rate_limited)
@@ -130,13 +138,15 @@ class Site:
             raise ApiFailed(f"{method} {path}: {answer.text}")
         return answer.json()["data"]
 
-    def make_postgres(self) -> Database:
+    def take_port(self) -> int:
         self._next_port += 1
-        return Database(self.call, image=POSTGRES_IMAGE, port=self._next_port)
+        return self._next_port
+
+    def make_postgres(self) -> Database:
+        return Database(self.call, image=POSTGRES_IMAGE, port=self.take_port())
 
     def make_sqlite(self) -> Database:
-        self._next_port += 1
-        return SqliteDatabase(self.call, image=SQLITE_IMAGE, port=self._next_port)
+        return SqliteDatabase(self.call, image=SQLITE_IMAGE, port=self.take_port())
 
     def deploy(self, database: Database, *, node: int, **volume: Any) -> None:
         """Deploy a database with its volume on a node, and wait until it answers."""
@@ -261,10 +271,11 @@ class Load:
         nodes = wait_until(list_nodes, WAIT_S, lambda: f"{rows} rows: {self._state()}", poll_s=0.2)
         return self._site.cluster.number_of(nodes[-1])
 
-    def settle(self, what: str, *, died: bool = False) -> Outcome:
+    def settle(self, what: str, *, died: bool = False, is_ordered: bool = False) -> Outcome:
         """Check the promises for the rows since the last call, and print the figures.
 
-        `died`: the writer stopped at once, so that no more than the reported lag may be lost.
+        `died`: the writer stopped at once, so that no more than the reported lag may be lost. A managed database
+        loses nothing, unless its failover `is_ordered`.
         """
         acks = self.writers.acks[self._settled :]
         self._settled += len(acks) - 1
@@ -279,6 +290,7 @@ class Load:
             reported = f"reported lag {failover['lag_s']:.1f} s, at most {failover['most_lost_s']:.1f} s"
         lost = f"{len(tally.lost)} of {tally.acknowledged} rows lost ({tally.lost_s:.1f} s)"
         print(f"{what}: {self.name}: gap {tally.gap_s:.1f} s, {lost}, {reported}", flush=True)
+        allowed_s = 0.0 if self.database.is_managed and not is_ordered else allowed_s
         assert not tally.list_problems(allowed_s), (tally.list_problems(allowed_s), failover)
         assert not self.database.check(address)
         if failover is not None and tally.lost:

@@ -167,6 +167,10 @@ def _create_deployment(state: State, author: Author, command: commands.CreateDep
     _change_app(state, author, command.app, command.change, command.strategy)
 
 
+def _upgrade_database(state: State, author: Author, command: commands.BeginMajorUpgrade) -> None:
+    _change_app(state, author, command.app, Change(**image_fields(command.to)), None)
+
+
 def _execute(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
     """Check the start of a deployment. The app may have got power since the deployment was created."""
     deployment = state.deployments.get(command.deployment_id)
@@ -313,6 +317,7 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.ScaleApp: _scale,
     commands.StartApp: _start,
     commands.CreateDeployment: _create_deployment,
+    commands.BeginMajorUpgrade: _upgrade_database,
     commands.ExecuteDeployment: _execute,
     commands.RollbackDeployment: _roll_back,
     commands.UpdateSecret: _update_secret,

@@ -109,7 +109,8 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "ports": Rule(reserved=values.host_ports),
         **_all(CONFINED, "mode health_check service aliases virtual_services routes update_strategy image_updates"),
         **_all(FREE, "replicas restart drain_timeout depends_on min_available reschedule_after rebalance autoscale"),
-        **_all(FREE, "stable_names image_volumes endpoint_mode"),
+        **_all(FREE, "stable_names image_volumes endpoint_mode without_copy"),
+        "database": CONFINED,
     },
     JobSpec: {
         **_WORKLOAD,

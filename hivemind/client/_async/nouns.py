@@ -14,6 +14,7 @@ from hivemind.client._async.cluster import AsyncClusterMethods
 from hivemind.client._async.cluster_images import AsyncClusterImageMethods
 from hivemind.client._async.config_files import AsyncConfigFileMethods
 from hivemind.client._async.containers import AsyncContainerMethods
+from hivemind.client._async.databases import AsyncDatabaseMethods
 from hivemind.client._async.deployments import AsyncDeploymentMethods
 from hivemind.client._async.domains import AsyncDomainMethods
 from hivemind.client._async.git_stacks import AsyncGitStackMethods
@@ -59,6 +60,7 @@ class AsyncNounMethods(
     AsyncVolumeFileMethods,
     AsyncSurvivalMethods,
     AsyncBackupMethods,
+    AsyncDatabaseMethods,
     AsyncSecretMethods,
     AsyncConfigFileMethods,
     AsyncCertificateMethods,

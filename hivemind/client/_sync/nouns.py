@@ -14,6 +14,7 @@ from hivemind.client._sync.cluster import SyncClusterMethods
 from hivemind.client._sync.cluster_images import SyncClusterImageMethods
 from hivemind.client._sync.config_files import SyncConfigFileMethods
 from hivemind.client._sync.containers import SyncContainerMethods
+from hivemind.client._sync.databases import SyncDatabaseMethods
 from hivemind.client._sync.deployments import SyncDeploymentMethods
 from hivemind.client._sync.domains import SyncDomainMethods
 from hivemind.client._sync.git_stacks import SyncGitStackMethods
@@ -59,6 +60,7 @@ class SyncNounMethods(
     SyncVolumeFileMethods,
     SyncSurvivalMethods,
     SyncBackupMethods,
+    SyncDatabaseMethods,
     SyncSecretMethods,
     SyncConfigFileMethods,
     SyncCertificateMethods,

@@ -16,6 +16,7 @@ cloud          cloud providers, and machines there
 cluster        cluster
 cluster_images cluster images
 config_files   config files
+databases      databases
 domains        domains
 helm           helm
 history        history
@@ -139,6 +140,15 @@ from hivemind.client.models.config_files import (
     ConfigFile,
     ConfigFileDetail,
     Content,
+)
+from hivemind.client.models.databases import (
+    Database,
+    DatabaseRestore,
+    DatabaseUpgrade,
+    MajorUpgrade,
+    RestoreRange,
+    RestoreRanges,
+    WalArchive,
 )
 from hivemind.client.models.domains import (
     Domain,
@@ -356,6 +366,9 @@ __all__ = [
     "ContainerHealthReport",
     "Content",
     "CreatedJoinToken",
+    "Database",
+    "DatabaseRestore",
+    "DatabaseUpgrade",
     "DeployKey",
     "Deployed",
     "DeployedObject",
@@ -413,6 +426,7 @@ __all__ = [
     "LoggingExport",
     "Login",
     "LoginProvider",
+    "MajorUpgrade",
     "Manifests",
     "Metrics",
     "MetricsExport",
@@ -468,6 +482,8 @@ __all__ = [
     "ReplicaContainer",
     "Replication",
     "Resources",
+    "RestoreRange",
+    "RestoreRanges",
     "Revision",
     "Role",
     "RotatedJoinToken",
@@ -522,5 +538,6 @@ __all__ = [
     "VolumeFile",
     "VolumeUsage",
     "Vulnerability",
+    "WalArchive",
     "Webhook",
 ]

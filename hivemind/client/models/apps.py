@@ -367,6 +367,8 @@ class AppDetail(App, frozen=True, kw_only=True):
     virtual_services: list[dict[str, Any]] = field(default_factory=list)
     service_links: bool = False
     image_updates: dict[str, Any] | None = None
+    database: str | None = None
+    without_copy: str = ""
     image_check: ImageCheck | None = None
     image_scans: list[ImageScan] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)

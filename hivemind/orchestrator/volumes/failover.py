@@ -10,6 +10,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
+from consensus.queries.databases import explain_unconfirmed
 from consensus.queries.stranded import suggest_kept_copy
 from consensus.queries.volume_groups import explain_held_failover, explain_outage, merge_policies
 from consensus.store.state import State
@@ -61,17 +62,22 @@ def choose_copy(
         lacks = (_explain_incomplete(group, each, answers.get(each)) for each in asked)
         return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
 
-    def rank(choice: Choice) -> tuple[int, float, float, str]:
+    def rank(choice: Choice) -> tuple[int, bool, float, float, str]:
         # A former writer that was cut off may have sent later data, but of a history that has been given up.
         promotion = choice.promotion
         epoch = min(status.epoch for status in complete[promotion.node_id].values())
-        return -epoch, -promotion.data_at_s, promotion.lag_s, promotion.node_id
+        lacks_commits = bool(explain_unconfirmed(state, group, promotion.node_id))
+        return -epoch, lacks_commits, -promotion.data_at_s, promotion.lag_s, promotion.node_id
 
     choices = sorted((_make_choice(group, each, found, leases, asked_s) for each, found in complete.items()), key=rank)
     if not failover.ordered:
         newest = choices[0].promotion
         max_loss_s = merge_policies(state, group.volumes).max_loss_s
-        reasons = [_explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s) for each in choices]
+        reasons = [
+            explain_unconfirmed(state, group, each.promotion.node_id)
+            or _explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s)
+            for each in choices
+        ]
         choices = [choice for choice, reason in zip(choices, reasons, strict=True) if not reason]
         if reason := explain_held_failover(state, group, wall_s) or ("" if choices else reasons[0]):
             return f"{reason}; the copy on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"

@@ -33,12 +33,14 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
     """From GET /images/{name}/json."""
     image = decoded(Image, document)
     digests = image.repo_digests or []
+    variables = (text.partition("=") for text in (image.config or ImageConfig()).env or ())
     return ImageRef(
         image_id=image.id,
         digest=digests[0].partition("@")[2] if digests else None,
         architecture=image.architecture,
         health_check=_image_check(image.config or ImageConfig()),
         volumes=_volume_paths(image.config or ImageConfig()),
+        env={name: value for name, _, value in variables if name.startswith("PG")},
     )
 
 

@@ -241,6 +241,7 @@ class Healthcheck(Struct, rename="pascal"):
 class ImageConfig(Struct, rename="pascal"):
     healthcheck: Healthcheck | None = None
     shell: list[str] | None = None
+    env: list[str] | None = None
     volumes: dict[str, Any] | None = None
 
 

@@ -43,8 +43,11 @@ def _build_script(dump: Dump, action: Literal["dump", "restore"]) -> list[str]:
 
 def build_preset_command(preset: str, action: str) -> list[str]:
     """Return a command that calls a function of a preset: see `presets/common.sh`."""
-    folder = files(__package__) / "presets"
-    return ["sh", "-c", "\n".join([*((folder / f"{name}.sh").read_text() for name in ("common", preset)), action])]
+    return ["sh", "-c", "\n".join([read_preset("common"), read_preset(preset), action])]
+
+
+def read_preset(name: str) -> str:
+    return (files(__package__) / "presets" / f"{name}.sh").read_text()
 
 
 def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:

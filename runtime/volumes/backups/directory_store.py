@@ -45,7 +45,8 @@ class DirectoryStore:
 
     def _clear(self, is_own: Callable[[str], bool]) -> None:
         self._check_root()
-        self._folder.mkdir(mode=0o700, exist_ok=True)
+        for folder in (self._root / self._folder.relative_to(self._root).parts[0], self._folder):
+            folder.mkdir(mode=0o700, exist_ok=True)
         for left_over in self._folder.glob(f".*{_UNFINISHED}"):
             if is_own(left_over.name[1:].removesuffix(_UNFINISHED)):
                 left_over.unlink(missing_ok=True)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
-from typing import IO, cast
+from typing import IO, Protocol, cast
 
 import structlog
 import trio
@@ -56,11 +56,19 @@ class FinishedBackup(Struct, frozen=True, kw_only=True):
     stored_number: int = 0
 
 
+class SnapshotWitness(Protocol):
+    """Is told of the steps of one backup of a volume's files, if that reads a snapshot."""
+
+    async def note_snapshot(self) -> None: ...
+    def note_stored(self, number: int) -> None: ...
+
+
 class VolumeBackups:
     """All methods raise VolumeError; `make` also raises StoreError.
 
     `unseal` decrypts secrets that are sealed for the cluster's members. `urls` checks guarded S3 endpoints; by
-    default no address of a node is allowed. Without `commands`, schedules with a dump fail.
+    default no address of a node is allowed. Without `commands`, schedules with a dump fail. `find_witness` is called
+    just before a backup begins to read.
     """
 
     def __init__(
@@ -71,7 +79,9 @@ class VolumeBackups:
         unseal: Callable[[bytes], bytes],
         urls: UserUrls | None = None,
         commands: DumpCommands | None = None,
+        find_witness: Callable[[BackupSpec], Awaitable[SnapshotWitness | None]] | None = None,
     ) -> None:
+        self._find_witness = find_witness
         self._commands = commands
         self._urls = urls or UserUrls()
         self._data = data
@@ -83,9 +93,9 @@ class VolumeBackups:
         spec = schedule.spec
         stderr = stderr or StderrTail()
         source = await self._find_source(spec, stderr)
-        store = self._store(spec, await self._expected_bytes(spec))
-        passphrase = self._passphrase(spec)
-        owner = self._owner(schedule)
+        store = self.open_store(spec, await self._expected_bytes(spec))
+        passphrase = self.find_passphrase(spec)
+        owner = self.mark_owner(schedule)
         number = await self._choose_number(store, spec.volume, owner, run)
         line = self._data.line(spec.volume)
 
@@ -108,7 +118,10 @@ class VolumeBackups:
         name = name_for(replace(run, number=number))
         # If the daemon was killed during this run, or during the last one, remains of that write may exist.
         await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)], is_own)
+        witness = None if self._find_witness is None else await self._find_witness(spec)
         async with source() as pieces:
+            if witness is not None and isinstance(pieces, ArchivePieces) and pieces.is_snapshot:
+                await witness.note_snapshot()
             if self._data.line(spec.volume) != line:
                 raise VolumeBusy(f"volume {spec.volume!r} has got other data meanwhile")
             if passphrase is None:
@@ -129,6 +142,8 @@ class VolumeBackups:
         except StoreError as error:
             warnings.append(f"not all expired backups were deleted: {error}")
             log.warning("old_backups_not_deleted", schedule=schedule.name, reason=str(error))
+        if witness is not None:
+            witness.note_stored(number)
         return FinishedBackup(
             stored=name,
             size_bytes=size_bytes,
@@ -204,9 +219,9 @@ class VolumeBackups:
         The first one is restored by default. So it is the schedule's own newest one, if it has made any.
         """
         spec = self.find_spec(schedule)
-        owner = self._owner(self._state().backup_schedules[schedule])
+        owner = self.mark_owner(self._state().backup_schedules[schedule])
         try:
-            sizes = {stored.name: stored for stored in await self._store(spec).stored()}
+            sizes = {stored.name: stored for stored in await self.open_store(spec).stored()}
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
         names = backups_of(spec.volume, sizes)
@@ -227,12 +242,12 @@ class VolumeBackups:
         if known is None or name not in [stored.name for stored in await self.stored(schedule)]:
             raise BackupMissing(f"schedule {schedule!r} has no backup {name!r}")
         try:
-            async with self._store(spec).read(name) as stored:
+            async with self.open_store(spec).read(name) as stored:
                 pieces = _StoredPieces(stored)
                 if not known.sealed:
                     yield pieces
                     return
-                passphrase = self._passphrase(spec)
+                passphrase = self.find_passphrase(spec)
                 if passphrase is None:
                     raise BackupStoreFailed(
                         f"backup {name!r} is encrypted, and schedule {schedule!r} has no passphrase"
@@ -242,7 +257,7 @@ class VolumeBackups:
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
 
-    def _owner(self, schedule: BackupSchedule) -> str:
+    def mark_owner(self, schedule: BackupSchedule) -> str:
         """Below feature level 4 names have no mark, because older nodes must find the backups."""
         state = self._state()
         return owner_mark(state.cluster.id, schedule) if state.cluster is not None and records_copies(state) else ""
@@ -260,16 +275,18 @@ class VolumeBackups:
         usage = await self._data.usage(spec.volume)
         return usage.size_bytes + usage.files * _HEADER_BYTES
 
-    def _store(self, spec: BackupSpec, expected_bytes: int = 0) -> BackupStore:
-        target = spec.target
+    def open_store(self, spec: BackupSpec, expected_bytes: int = 0, *, folder: str = "") -> BackupStore:
+        """Return the schedule's place in its target, or a folder in that. Raises StoreError."""
+        target, place = spec.target, f"{word(spec.name)}/{folder}".removesuffix("/")
         if isinstance(target, S3Target):
             sealed = target.secret_key_sealed
             secret_key = None if sealed is None else self._unseal_secret(sealed, "secret_access_key").decode()
             resolve = partial(self._urls.addresses, cluster=self._state()) if target.guarded else None
-            return S3Store(target, secret_key, word(spec.name), expected_bytes, resolve=resolve)
-        return DirectoryStore(target.path, word(spec.name))
+            return S3Store(target, secret_key, place, expected_bytes, resolve=resolve)
+        return DirectoryStore(target.path, place)
 
-    def _passphrase(self, spec: BackupSpec) -> bytes | None:
+    def find_passphrase(self, spec: BackupSpec) -> bytes | None:
+        """Return None for a schedule that does not encrypt. Raises StoreError."""
         sealed = spec.passphrase_sealed
         return None if sealed is None else self._unseal_secret(sealed, "passphrase")
 

@@ -19,7 +19,7 @@ from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
 from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
-from runtime.volumes.mirrors.promotion import Promoter
+from runtime.volumes.mirrors.promotion import Complete, Promoter
 from runtime.volumes.mirrors.receiver import Receiver
 from runtime.volumes.mirrors.sender import PERIOD_S, Link
 from runtime.volumes.mirrors.services import KEEP_ROUND
@@ -51,11 +51,12 @@ class NodeMirrors:
         pulls: ImagePulls,
         caught_up: Callable[[], Awaitable[None]],
         period_s: float = PERIOD_S,
+        complete: Complete | None = None,
     ) -> None:
         self._node_id = node_id = nodes.node_id
         self._fsm = fsm
         self._caught_up = caught_up
-        self._store = store = MirrorStore(pool)
+        self.store = store = MirrorStore(pool)
         self._deps = WriterDeps(
             fsm=fsm,
             proposer=proposer,
@@ -69,7 +70,7 @@ class NodeMirrors:
         self._writers: dict[Hashable, GroupWriter] = {}
         self._images = MirrorImages(node_id, provider.state, pulls)
         self._has_groups = trio.Event()
-        promoter = Promoter(store, provider, cleaner)
+        promoter = Promoter(store, provider, cleaner, complete)
         self._cleaner = MirrorCleaner(node_id, provider.state, proposer, store, promoter)
         self._promises = Promises(nodes, provider.state, report=promoter.report, prepare=promoter.prepare)
         nodes.serve(KEEP_ROUND, promoter.keep_round)
@@ -79,6 +80,10 @@ class NodeMirrors:
     def list_links(self) -> list[tuple[VolumeGroup, Link]]:
         """Return the links of the groups that this node writes."""
         return [(writer.group, link) for writer in self._writers.values() for link in writer.links.values()]
+
+    def find_link(self, group_id: str, epoch: int, node_id: str) -> Link | None:
+        links = (link for group, link in self.list_links() if (group.id, group.epoch) == (group_id, epoch))
+        return next((link for link in links if link.node_id == node_id), None)
 
     def measure_lags(self) -> dict[str, dict[str, float]]:
         """Return `LeaseRequest.lags`."""
@@ -96,7 +101,7 @@ class NodeMirrors:
         """Yield the volumes that this node has as a mirror, each with the age of its data in seconds."""
         for group in self._fsm.state.volume_groups.values():
             for volume, key in group.keys.items() if self._node_id in group.mirror_ids else ():
-                if (held := self._store.get_round(key)) is not None:
+                if (held := self.store.get_round(key)) is not None:
                     yield volume, measure_age(held.since, read_stamp())
 
     async def run(self) -> None:

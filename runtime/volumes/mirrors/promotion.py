@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import structlog
 import trio
@@ -24,8 +25,16 @@ from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
 log = structlog.get_logger()
 
 
+Complete = Callable[[str, HeldRound, str, Path], Awaitable[None]]
+"""`(key, round, engine name, directory)` → adds the later writes that this node has to a new copy.
+Raises VolumeError."""
+
+
 class Promoter:
-    def __init__(self, store: MirrorStore, provider: VolumeProvider, cleaner: VolumeCleaner) -> None:
+    def __init__(
+        self, store: MirrorStore, provider: VolumeProvider, cleaner: VolumeCleaner, complete: Complete | None = None
+    ) -> None:
+        self._complete = complete
         self._store = store
         self._provider = provider
         self._cleaner = cleaner
@@ -58,7 +67,11 @@ class Promoter:
         # A user may delete the copies of an attempt that was given up, so the next attempt needs other names.
         attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"
         with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
-            return {held.volume: await self.create_volume(key, held, attempt) for key, held in rounds.items()}
+            is_last = group.failover is None
+            return {
+                held.volume: await self.create_volume(key, held, attempt, is_last=is_last)
+                for key, held in rounds.items()
+            }
 
     async def keep_round(self, request: KeepRequest) -> None:
         """Handle KEEP_ROUND. All volumes of the group are kept, since they belong together."""
@@ -87,10 +100,11 @@ class Promoter:
                 await provider.record(group.volumes[0], ReportReversion(request.writer, evidence))
             await provider.record(group.volumes[0], ReportCopies(provider.node_id, found=tuple(found)))
 
-    async def create_volume(self, key: str, held: HeldRound, occasion: str) -> str:
+    async def create_volume(self, key: str, held: HeldRound, occasion: str, *, is_last: bool = False) -> str:
         """Create an engine's volume from a round, and return its name. The same arguments get the same volume.
 
-        Unless the cluster records the volume soon, it becomes a kept copy.
+        Unless the cluster records the volume soon, it becomes a kept copy. `is_last`: whether the round has all writes,
+        as in a handover.
         """
         provider, seed = self._provider, f"{key} {held.snapshot} {occasion}"
         name = unique_name(provider.cluster_id, provider.node_id, held.volume, seed, pooled=True)
@@ -99,7 +113,9 @@ class Promoter:
             try:
                 with self._translate_errors():
                     source = self._store.get_folder(key) / held.snapshot
-                    await provider.create_from(held.volume, name, source, like=held.volume)
+                    created = await provider.create_from(held.volume, name, source, like=held.volume)
+                if self._complete is not None and not is_last:
+                    await self._complete(key, held, name, Path(created.path))
             finally:
                 self._cleaner.filled(name)
         return name

@@ -151,3 +151,22 @@ restore() {
   PGAPPNAME=$LOADER psql -X -w -q -v ON_ERROR_STOP=1 -d template1 >/dev/null
   clean_up
 }
+
+# Becomes the session of the node's daemon with an app that is a `database`, as soon as the server takes clients.
+session() {
+  tries=300
+  # Asking the server instead would fill its log during a long recovery.
+  while [ -n "${PGDATA:-}" ] && ! sed -n 8p "$PGDATA/postmaster.pid" 2>/dev/null | grep -q '^ready\|^standby'; do
+    [ $((tries -= 1)) != 0 ] || fail 'the server is not ready'
+    sleep 0.2
+  done
+  connect
+  # A session in template1 would keep others from creating databases.
+  database=$(ask -c "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ '$OWN'
+    ORDER BY datname <> 'postgres', oid LIMIT 1")
+  [ -n "$database" ] || fail 'the server has no database'
+  export PGDATABASE="$database" PGAPPNAME=hivemind PGCLIENTENCODING=UTF8
+  export PGOPTIONS="$PGOPTIONS -c search_path=pg_catalog -c standard_conforming_strings=on -c idle_session_timeout=0
+    -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic"
+  exec psql -X -w -q -A -t
+}

@@ -3,7 +3,7 @@
 package client
 
 // Paths of lists whose rows have names, which are unique in their namespace.
-const nouns = `/apps|/backup-schedules|/certificates|/cicd/pipelines|/config-files|/helm/releases|/jobs|/security/secrets|/services|/volumes`
+const nouns = `/apps|/backup-schedules|/certificates|/cicd/pipelines|/config-files|/databases|/helm/releases|/jobs|/security/secrets|/services|/volumes`
 
 // Other paths of operations that find or list rows by name. An ID means the same in all namespaces.
 const others = `/alerts|/containers|/deploy|/deployments|/domains|/events|/helm/charts|/helm/charts/fetch|/history|/images/held|/images/remove|/kept-copies|/owners|/restart|/scale|/security/scan|/stream/events`

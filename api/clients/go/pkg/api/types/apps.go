@@ -124,6 +124,12 @@ type Deployment struct {
 	VirtualServices []VirtualService `json:"virtual_services,omitempty"`
 	// ImageUpdates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
 	ImageUpdates *ImageUpdates `json:"image_updates,omitempty"`
+	// Database: postgres if the app is a PostgreSQL server. Its commits are then confirmed by a copy of its volume, and
+	// its backups can go back to any second.
+	Database string `json:"database,omitempty"`
+	// WithoutCopy: what such a database does while no copy can confirm its commits: continue alone, with an alert and
+	// without a failover by itself, or wait.
+	WithoutCopy string `json:"without_copy,omitempty"`
 
 	rest string // of a newer server
 }
@@ -908,6 +914,8 @@ type AppDetail struct {
 	VirtualServices    []VirtualService  `json:"virtual_services"`
 	ServiceLinks       bool              `json:"service_links"`
 	ImageUpdates       *ImageUpdates     `json:"image_updates"`
+	Database           string            `json:"database"`
+	WithoutCopy        string            `json:"without_copy"`
 	ImageCheck         *ImageCheck       `json:"image_check"`
 	ImageScans         []ImageScan       `json:"image_scans"`
 	Warnings           []string          `json:"warnings"`

@@ -1010,6 +1010,18 @@ func (b BackupDump) MarshalJSON() ([]byte, error) {
 	return marshal(plain(b), b.rest)
 }
 
+// UnmarshalJSON keeps the fields that DatabaseRestore lacks.
+func (d *DatabaseRestore) UnmarshalJSON(data []byte) error {
+	type plain DatabaseRestore
+	return unmarshal(data, (*plain)(d), &d.rest)
+}
+
+// MarshalJSON adds the fields that DatabaseRestore lacks.
+func (d DatabaseRestore) MarshalJSON() ([]byte, error) {
+	type plain DatabaseRestore
+	return marshal(plain(d), d.rest)
+}
+
 // UnmarshalJSON keeps the fields that Secret lacks.
 func (s *Secret) UnmarshalJSON(data []byte) error {
 	type plain Secret

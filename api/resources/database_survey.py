@@ -1,0 +1,45 @@
+"""Asks nodes what they see of their database servers, which the replicated state does not say."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import trio
+
+from api.deps import MemberView
+from runtime.databases.services import STATUS, ServerStatus
+from runtime.peers.nodes import Nodes
+from runtime.volumes.results import VolumeError
+
+
+class DatabaseSurvey:
+    """The answers for one response, which is made twice as with `MirrorSurvey`."""
+
+    def __init__(self) -> None:
+        self._wanted: dict[str, dict[str, None]] = {}
+        self._answers: dict[tuple[str, str], ServerStatus] = {}
+
+    @property
+    def is_wanted(self) -> bool:
+        return bool(self._wanted)
+
+    def read(self, node_id: str, app: str) -> ServerStatus | None:
+        """Return None if the node has not answered, or runs no such server."""
+        self._wanted.setdefault(node_id, {})[app] = None
+        return self._answers.get((node_id, app))
+
+    async def fetch(self, nodes: Nodes, members: Mapping[str, MemberView], timeout_s: float) -> None:
+        """Ask the wanted nodes, except those that gossip doubts."""
+
+        async def ask(node_id: str, apps: list[str]) -> None:
+            try:
+                answer = await nodes.call(node_id, STATUS, apps)
+            except VolumeError:
+                return  # The response shows the protection as unknown.
+            self._answers |= {(node_id, app): status for app, status in answer.items()}
+
+        with trio.move_on_after(min(timeout_s, STATUS.timeout_s)):
+            async with trio.open_nursery() as nursery:
+                for node_id, apps in self._wanted.items():
+                    if node_id not in members or members[node_id].state == "alive":
+                        nursery.start_soon(ask, node_id, list(apps))

@@ -1,0 +1,390 @@
+"""Databases: their protection, their restore to a point in time, and their major upgrades."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from api.admission.host_access.admission import authorise_spec
+from api.dispatch.call import Call, refuse_problems
+from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.responses import Message, Response
+from api.http.times import parse_time
+from api.resources.listing import Listing
+from api.resources.noun import Noun
+from api.resources.route import Route
+from api.resources.subject import Subject
+from api.routes.volume_data import choose_data_node, find_schedule
+from api.specs import image_pins
+from api.specs.data_access import authorise_data_access
+from api.views.database import DatabaseItem, make_database_item
+from consensus.apply.naming import as_written
+from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
+from consensus.encoding.timestamp import format_utc
+from consensus.model.app_spec import AppSpec
+from consensus.model.container import image_problems
+from consensus.model.database import Database, DataFacts, ServerImage, guess_major
+from consensus.model.health_check import HealthCheck
+from consensus.model.image import image_fields
+from consensus.model.mounts import VolumeMount
+from consensus.model.namespace import Name, in_command, short
+from consensus.model.volume import Volume
+from consensus.queries.databases import apply_server_image, explain_upgrading, list_archiving_schedules
+from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.queries.undo import describe_keeping
+from consensus.rights.access import Access, Need
+from consensus.store.names import find_or_make_key
+from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
+
+_RESTORED_PATH = "/restored"
+_LONGEST_NAME = 63
+_INHERITED = (
+    *("namespace", "resolve_image", "pull_policy", "entrypoint", "command", "args", "secrets", "configs"),
+    *("user", "group_add", "fs_group", "read_only", "scratch", "shm_size", "ulimits", "stop_signal", "tolerations"),
+)
+"""The fields that the app of a restored database has from the live one."""
+
+
+class RestoreRangeView(Struct, frozen=True, kw_only=True):
+    """Times to which a database can be restored, each second from `first` to `last`.
+
+    Attributes:
+        is_present: whether they belong to the data that the database has now. Others are from before a restore or an
+            upgrade, or from another cluster.
+    """
+
+    schedule: str
+    first: str
+    last: str
+    is_present: bool
+
+
+class RestoreRangesAnswer(Struct, frozen=True, kw_only=True):
+    """What the archives of a database can restore, oldest first.
+
+    Attributes:
+        problems: why the targets of some schedules could not be read.
+    """
+
+    name: str
+    namespace: str
+    ranges: list[RestoreRangeView]
+    problems: list[str]
+
+
+class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The time to which a database goes back.
+
+    Attributes:
+        to: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then.
+        replace: whether the live database gets that data. By default a new app and a new volume get it.
+        new_name: of these two; by default the database's with ``-restored``.
+        schedule: the backup schedule whose target is read; by default any that has the time.
+        dry_run: only check that the time can be restored.
+    """
+
+    to: Annotated[str, Meta(min_length=1, max_length=64)]
+    replace: bool = False
+    new_name: Name | None = None
+    schedule: str | None = None
+    dry_run: bool = False
+
+
+class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
+    """A restored database.
+
+    Attributes:
+        name: the app that has the data, in `volume`.
+        backup: the base backup on which the WAL was replayed.
+    """
+
+    name: str
+    namespace: str
+    volume: str
+    restored_to: str
+    schedule: str
+    backup: str
+    message: str
+
+
+class DatabaseUpgradeBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The major version to which a database is converted.
+
+    Attributes:
+        check: only find out whether the new version accepts the schemas and the settings. The app keeps running.
+    """
+
+    image: Annotated[str, Meta(min_length=1, max_length=512)]
+    check: bool = False
+
+
+class DatabaseUpgradeAnswer(Struct, frozen=True, kw_only=True):
+    """An upgrade that has begun. `upgrade` of the database shows its progress and its result."""
+
+    name: str
+    namespace: str
+    id: str
+    message: str
+    warnings: list[str]
+
+
+DATABASE = Noun(
+    name="Database",
+    plural="databases",
+    permission="apps:read",
+    table="databases",
+    item=lambda context, key: make_database_item(context.state, context.state.databases[key], context.databases.read),
+    listing=Listing("databases", DatabaseItem),
+    strings={"volume": "volume_name"},
+)
+
+
+def _find_database(call: Call) -> tuple[Database, DataFacts]:
+    """Raises NotFound, Conflict."""
+    app = call.require_row(call.state.apps, "app_name", "app")
+    database = call.state.databases.get(app.name)
+    if database is None or app.spec.database is None:
+        raise NotFound(f"app {short(app.name)!r} is no database: give it `database: postgres` first")
+    if database.data is None:
+        raise Conflict(f"database {short(app.name)!r} has not run yet, so its volume is not known")
+    return database, database.data
+
+
+def _choose_reader(call: Call, database: Database, data: DataFacts) -> str:
+    """Return the node that reads the archives. Raises Conflict if there are none."""
+    if not list_archiving_schedules(call.state, data):
+        raise Conflict(
+            f"database {short(database.app)!r} has no archive, because volume {short(data.volume)!r} has no backup"
+            " schedule of its files: see `hivemind help postgres`"
+        )
+    return choose_data_node(call, call.state.volumes[data.volume], None)
+
+
+async def list_restore_ranges(call: Call) -> Response:
+    """List the times to which a database can be restored."""
+    database, data = _find_database(call)
+    ranges, problems = [], []
+    if list_archiving_schedules(call.state, data):
+        found = await call.deps.nodes.call(_choose_reader(call, database, data), RANGES, database.app)
+        problems = [f"schedule {short(name)}: {problem}" for name, problem in found.problems.items()]
+        ranges = [
+            RestoreRangeView(
+                schedule=short(each.schedule),
+                first=format_utc(each.first_s),
+                last=format_utc(each.last_s),
+                is_present=each.is_present,
+            )
+            for each in found.ranges
+        ]
+    name = short(database.app)
+    return Response(RestoreRangesAnswer(name=name, namespace=database.namespace, ranges=ranges, problems=problems))
+
+
+async def restore_database(call: Call) -> Response:
+    """Restore a database to a point in time, from a base backup and the archived WAL.
+
+    By default the result is a new app without a network, in which `exec` can read the data. With `replace`, the live
+    database restarts with it, and its present data is kept for an undo. The answer comes when the data is ready.
+    """
+    body = await call.decode_body(DatabaseRestoreBody)
+    database, data = _find_database(call)
+    at_s = _read_time(call, body.to)
+    if body.replace and body.new_name is not None:
+        raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
+    if body.replace and (upgrading := explain_upgrading(call.state, database.app)):
+        raise Conflict(upgrading)
+    spec, node_id = call.state.apps[database.app].spec, _choose_reader(call, database, data)
+    name = (
+        short(database.app) if body.replace else body.new_name or f"{short(database.app)[: _LONGEST_NAME - 9]}-restored"
+    )
+    volume = data.volume if body.replace else _prepare_beside(call, spec, name)
+    schedule = "" if body.schedule is None else find_schedule(call, body.schedule).name
+    request = RestoreRequest(app=database.app, at_s=at_s, into=volume, schedule=schedule, dry_run=body.dry_run)
+    restored = await call.deps.nodes.call(node_id, RESTORE, request)
+    when = f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
+    if body.dry_run:
+        message = _describe_plan(call, name, data, restored, when, replaces=body.replace)
+    elif body.replace:
+        message = await _replace_data(call, database, data, node_id, restored, when)
+    else:
+        spec = spec if restored.image is None else apply_server_image(spec, data.volume, restored.image)
+        row = Volume(name=volume, namespace=spec.namespace, created_at_s=call.now_s, node_id=node_id)
+        await call.propose(CreateVolume(volume=row, engine_name=restored.engine_name))
+        await call.follow_up().propose(DeployApp(_make_beside(call, spec, name, restored.directory)))
+        argument = in_command(name, spec.namespace)
+        message = (
+            f"App {name} has the data of {when}. It has no network: `hivemind exec -it {argument} -- psql -U"
+            f" {data.superuser}` reads it. Delete the app and its volume {name} when you are done"
+        )
+    answer = DatabaseRestoreAnswer(
+        name=name,
+        namespace=database.namespace,
+        volume=short(volume),
+        restored_to=format_utc(at_s),
+        schedule=short(restored.schedule),
+        backup=restored.backup,
+        message=message,
+    )
+    return Response(answer)
+
+
+def _read_time(call: Call, text: str) -> float:
+    try:
+        at_s = parse_time(text)
+    except ValueError as error:
+        raise InvalidRequest(f"to: {error}") from None
+    # The last second of a range may end a moment from now.
+    if not 0 <= at_s <= call.now_s + 1:
+        raise InvalidRequest(f"to: expected a time in the past, got {text!r}; it is {format_utc(call.now_s)}")
+    return at_s
+
+
+def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
+    """Check before the long work that the new app and volume can be made, and return the volume's key."""
+    state, namespace = call.state, spec.namespace
+    for permission in ("apps:create", "volumes:create"):
+        call.identity.authorise_in(Need(Access.OPERATE, permission), namespace)
+    volume = find_or_make_key(map_namespaces(state, "volumes"), namespace, name)
+    app = find_or_make_key(map_namespaces(state, *WORKLOADS), namespace, name)
+    if volume in state.volumes or app in state.apps or app in state.jobs:
+        raise Conflict(f"new_name: there is an app or a volume {name!r} already: delete both, or choose another name")
+    beside = _make_beside(call, spec, name, "")
+    authorise_data_access(call, beside)
+    authorise_spec(state, call.author, beside, None)
+    return volume
+
+
+def _make_beside(call: Call, live: AppSpec, name: str, directory: str) -> AppSpec:
+    """Return the app for a restored database. With a network it would run the live one's jobs and subscriptions."""
+    spec = as_written(call.state, live)
+    data = VolumeMount(name=name, mount_path=_RESTORED_PATH, no_copy=True)
+    return AppSpec(
+        **{field: getattr(spec, field) for field in _INHERITED},
+        **image_fields(spec),
+        name=name,
+        env={**spec.env, "PGDATA": f"{_RESTORED_PATH}/{directory}".removesuffix("/")},
+        resources=replace(spec.resources, cpu=0, memory=0),
+        volumes=[data, *(each for each in spec.volumes if each.read_only and not each.per_replica)],
+        binds=[each for each in spec.binds if each.read_only],
+        network_mode="none",
+        image_volumes="discard",
+        health_check=HealthCheck(command=["pg_isready", "-q"], interval="5s", start_period="5m"),
+    )
+
+
+def _describe_plan(call: Call, name: str, data: DataFacts, restored: Restored, when: str, *, replaces: bool) -> str:
+    image = "" if restored.image is None else f", with {restored.image.image}"
+    if not replaces:
+        return f"A new app {name} would get the data of {when}{image}"
+    keeping = describe_keeping(call.state, call.state.volumes[data.volume])
+    return f"Database {name} loses all commits after {when}, and restarts{image}. Its present data is kept {keeping}"
+
+
+async def _replace_data(
+    call: Call, database: Database, data: DataFacts, node_id: str, restored: Restored, when: str
+) -> str:
+    command = RestoreDatabase(
+        app=database.app,
+        volume=data.volume,
+        node_id=node_id,
+        engine_name=restored.engine_name,
+        cause=f"the restore to {when}",
+        image=restored.image,
+    )
+    await call.propose(command)
+    keeping = describe_keeping(call.state, call.state.volumes[data.volume])
+    return f"Database {short(database.app)} restarts with the data of {when}. The data from before is kept {keeping}"
+
+
+async def upgrade_database(call: Call) -> Response:
+    """Convert a database for a later major version, and give its app that image. The answer comes at once.
+
+    A check comes first. The app is then stopped during the conversion. Its data from before is kept for an undo.
+    """
+    body = await call.decode_body(DatabaseUpgradeBody)
+    database, data = _find_database(call)
+    refuse_problems(image_problems("image", body.image))
+    if (major := guess_major(body.image)) is not None and major <= data.major:
+        raise InvalidRequest(
+            f"image: expected a later version than PostgreSQL {data.major}, got {body.image!r};"
+            " a minor version needs only a deploy"
+        )
+    spec = apply_server_image(call.state.apps[database.app].spec, data.volume, ServerImage(image=body.image))
+    authorise_data_access(call, spec)
+    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+    await call.propose(BeginMajorUpgrade(database.app, ServerImage(**image_fields(pins.pin_spec(spec))), body.check))
+    begun = call.state.databases.get(database.app)
+    answer = DatabaseUpgradeAnswer(
+        name=short(database.app),
+        namespace=database.namespace,
+        id="" if begun is None or begun.upgrade is None else begun.upgrade.id,
+        message="Check started" if body.check else "Upgrade started",
+        warnings=[*pins.warnings, *call.image_warnings],
+    )
+    return Response(answer, status=202)
+
+
+async def cancel_database_upgrade(call: Call) -> Response:
+    """End a major upgrade that goes on. The app starts again with its data unchanged."""
+    database, _ = _find_database(call)
+    if database.upgrade is None or not database.upgrade.is_active:
+        raise Conflict(f"database {short(database.app)!r} is not being upgraded")
+    await call.propose(AbortMajorUpgrade(database.app, database.upgrade.id, "It was cancelled. The data is unchanged"))
+    return Response(Message(name=short(database.app), message="Upgrade cancelled"))
+
+
+_PATH, _APP = "/databases/{app_name}", Subject("apps", "app_name")
+ROUTES = (
+    make_list_route(DATABASE, "/databases", "databases.list_databases", "List the databases."),
+    make_detail_route(
+        DATABASE,
+        _PATH,
+        Subject("databases", "app_name"),
+        "databases.get_database",
+        "Get a database with its protection and its archives.",
+    ),
+    Route(
+        method="GET",
+        path=_PATH + "/restore-ranges",
+        access=Access.VIEW,
+        permission="volumes:read",
+        handler=list_restore_ranges,
+        owner=_APP,
+        answer=RestoreRangesAnswer,
+    ),
+    Route(
+        method="POST",
+        path=_PATH + "/restore",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=restore_database,
+        owner=_APP,
+        body=DatabaseRestoreBody,
+        answer=DatabaseRestoreAnswer,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path=_PATH + "/upgrade",
+        access=Access.OPERATE,
+        permission="apps:update",
+        handler=upgrade_database,
+        subject=_APP,
+        body=DatabaseUpgradeBody,
+        answer=DatabaseUpgradeAnswer,
+        status=202,
+    ),
+    Route(
+        method="DELETE",
+        path=_PATH + "/upgrade",
+        access=Access.OPERATE,
+        permission="apps:update",
+        handler=cancel_database_upgrade,
+        subject=_APP,
+        answer=Message,
+    ),
+)
+NOUNS = (DATABASE,)

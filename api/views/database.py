@@ -1,0 +1,155 @@
+"""Databases: who confirms their commits, how far their archives reach, and their upgrades."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from api.views.container import time_or_none
+from consensus.encoding.timestamp import format_utc
+from consensus.model.database import Database, MajorUpgrade
+from consensus.model.namespace import in_command, short
+from consensus.model.task import TaskState
+from consensus.queries.copy_records import is_away
+from consensus.queries.databases import find_confirmer, find_present_data, find_stream, list_archiving_schedules
+from consensus.queries.endings import is_stopped
+from consensus.queries.volume_groups import count_copies
+from consensus.store.state import State
+from runtime.databases.services import ArchiveStatus, ServerStatus
+
+ReadServer = Callable[[str, str], ServerStatus | None]
+"""`(node id, app)` → what the node sees of the server; None if it has not said so."""
+
+
+class WalArchiveView(Struct, frozen=True, kw_only=True):
+    """The archive of a database's WAL in the target of a backup schedule.
+
+    Attributes:
+        state: `current`, `starting` until it has a base backup, `failing`, or `unknown` while the server does not run.
+        archived_until: up to which time the target has all commits.
+        pending_bytes: the WAL that the target lacks.
+    """
+
+    schedule: str
+    state: str
+    archived_until: str | None
+    pending_bytes: int | None
+    problem: str
+
+
+class MajorUpgradeView(Struct, frozen=True, kw_only=True):
+    """The running or the last major upgrade.
+
+    Attributes:
+        stage: `checking` while the app runs, and `converting` while it is stopped. It ends as `completed`, `failed`,
+            or as `checked` if only the check was asked for.
+    """
+
+    id: str
+    image: str
+    stage: str
+    message: str
+    started_at: str
+    finished_at: str | None
+
+
+class DatabaseItem(Struct, frozen=True, kw_only=True):
+    """An app with `database`.
+
+    Attributes:
+        version: the major version of its data; null until the server has run.
+        volume: has the data; null until the server has run.
+        node_id: the node of that volume.
+        protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. With `alone`, commits are
+            acknowledged without a copy, and with `waiting` not at all. `none`: the volume is to have no copy.
+            Otherwise it is `stopped`, or `unknown` if the server does not run or its node did not answer.
+        confirmed_by: the only node that takes over by itself.
+        lag_bytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
+        message: why the protection is not `synchronous`.
+    """
+
+    name: str
+    namespace: str
+    kind: str
+    version: int | None
+    volume: str | None
+    node_id: str | None
+    protection: str
+    confirmed_by: str | None
+    without_copy: str
+    lag_bytes: int | None
+    message: str
+    archives: list[WalArchiveView]
+    upgrade: MajorUpgradeView | None
+
+
+def make_database_item(state: State, database: Database, read_server: ReadServer) -> DatabaseItem:
+    spec, data, present = state.apps[database.app].spec, database.data, find_present_data(state, database)
+    tasks = (task for task in state.list_app_tasks(database.app) if task.wanted and not task.run)
+    host = next((task.node_id for task in tasks if task.status.state is TaskState.RUNNING), None)
+    status = None if host is None or is_away(state, host) else read_server(host, database.app)
+    protection, message = _judge(state, database, status)
+    return DatabaseItem(
+        name=short(database.app),
+        namespace=database.namespace,
+        kind=spec.database or "postgres",
+        version=None if present is None else present.major,
+        volume=None if data is None else short(data.volume),
+        node_id=None if data is None else state.volumes[data.volume].node_id,
+        protection=protection,
+        confirmed_by=None if protection in ("alone", "none") else find_confirmer(state, database) or None,
+        without_copy=spec.without_copy,
+        lag_bytes=None if status is None else status.lag_bytes,
+        message=message,
+        archives=[
+            _make_archive(schedule.name, None if status is None else status.archives.get(schedule.name))
+            for schedule in ([] if data is None else list_archiving_schedules(state, data))
+        ],
+        upgrade=None if database.upgrade is None else _make_upgrade(database.upgrade),
+    )
+
+
+def _judge(state: State, database: Database, status: ServerStatus | None) -> tuple[str, str]:
+    """Return `protection` and `message`."""
+    app, data = state.apps[database.app], database.data
+    if app.spec.database is None:
+        return "none", "the app is no longer a database; its settings are taken out of the data when it next runs"
+    if is_stopped(state, app):
+        return "stopped", "the app is stopped"
+    if status is None or status.commits == "unknown" or data is None:
+        return "unknown", "the server does not run, or its node did not answer" if status is None else status.problem
+    if count_copies(state, data.volume) == 1 and status.commits == "alone":
+        command = f"hivemind volume update {in_command(data.volume, database.namespace)} --copies 2"
+        return "none", f"its volume has no copy on another node, which `{command}` makes"
+    stream = find_stream(state, database)
+    if status.commits != "confirmed":
+        return status.commits, status.problem
+    if stream is not None and stream.id == status.stream and find_confirmer(state, database):
+        return "synchronous", ""
+    return "alone", "a copy is about to confirm its commits"
+
+
+def _make_archive(schedule: str, status: ArchiveStatus | None) -> WalArchiveView:
+    if status is None:
+        return WalArchiveView(
+            schedule=short(schedule), state="unknown", archived_until=None, pending_bytes=None, problem=""
+        )
+    return WalArchiveView(
+        schedule=short(schedule),
+        state="failing" if status.problem else "starting" if status.until_s is None else "current",
+        archived_until=time_or_none(status.until_s),
+        pending_bytes=status.pending_bytes,
+        problem=status.problem,
+    )
+
+
+def _make_upgrade(upgrade: MajorUpgrade) -> MajorUpgradeView:
+    return MajorUpgradeView(
+        id=upgrade.id,
+        image=upgrade.to.image,
+        stage=upgrade.stage,
+        message=upgrade.message,
+        started_at=format_utc(upgrade.started_at_s),
+        finished_at=time_or_none(upgrade.ended_at_s),
+    )

@@ -1,0 +1,100 @@
+"""What the node of a database records: its data, and the stream of its WAL. `database_data` replaces the data."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import alert
+from consensus.apply.draft import Draft
+from consensus.commands import ConfirmWalStream, ForgetDatabase, OpenWalStream, ReportDatabase
+from consensus.model.alert import AlertKind
+from consensus.model.app_spec import AppSpec
+from consensus.model.database import Database, WalStream
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE
+from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.databases import find_data_group, find_stream, list_volume_databases
+from consensus.queries.volume_groups import can_have_pool, make_default_policy
+
+
+def protect_volumes(draft: Draft, spec: AppSpec) -> None:
+    """Give the volumes of a database that have no policy the pool, and a copy if that could take over by itself."""
+    state = draft.state
+    tenant = state.find_node_tenant(spec.namespace)
+    hosts = sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
+    for mount in spec.volumes if hosts else ():
+        volume = state.volumes.get(mount.name)
+        is_data = volume is not None and volume.type == "local" and not (mount.read_only or volume.snapshot)
+        if is_data and mount.name not in state.volume_policies:
+            policy = make_default_policy(state, mount.name)
+            draft.put(replace(policy, pooled=True, copies=max(policy.copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))))
+
+
+def report(draft: Draft, command: ReportDatabase) -> AnyOutcome:
+    state, data = draft.state, command.data
+    app, volume = state.apps.get(command.app), state.volumes.get(data.volume)
+    if app is None:
+        return not_found("app", command.app)
+    copy = find_live_copy(state, data.volume, command.node_id)
+    if volume is None or volume.node_id != command.node_id or copy is None or copy.line != data.line:
+        return conflict(f"volume {data.volume!r} has got other data meanwhile")
+    known = state.databases.get(app.name) or Database(app=app.name, namespace=app.spec.namespace)
+    if known.data is not None and (known.data.volume, known.data.directory) != (data.volume, data.directory):
+        known = replace(known, stream=None)
+    draft.put(replace(known, data=data))
+    return Done()
+
+
+def forget(draft: Draft, command: ForgetDatabase) -> AnyOutcome:
+    app = draft.state.apps.get(command.app)
+    if app is not None and app.spec.database is not None:
+        return conflict(f"app {command.app!r} is a database again")
+    forget_app(draft, command.app)
+    return Done()
+
+
+def forget_app(draft: Draft, name: str) -> None:
+    """Delete the row and the alerts of an app that is deleted, or is no longer a database."""
+    if name in draft.state.databases:
+        _resolve_alerts(draft, name)
+        draft.delete(Database, name)
+
+
+def forget_volume(draft: Draft, volume: str) -> None:
+    """Forget what is known of the data in a volume that is deleted."""
+    for database in list_volume_databases(draft.state, volume):
+        forget_app(draft, database.app)
+        if draft.state.apps[database.app].spec.database is not None:
+            draft.put(Database(app=database.app, namespace=database.namespace))
+
+
+def _resolve_alerts(draft: Draft, name: str) -> None:
+    for kind in (AlertKind.COMMITS_UNCONFIRMED, AlertKind.ARCHIVE_LATE, AlertKind.ARCHIVE_GAP):
+        alert.resolve_kind(draft, kind, name)
+
+
+def open_stream(draft: Draft, command: OpenWalStream) -> AnyOutcome:
+    database = draft.state.databases.get(command.app)
+    if database is None or database.data is None:
+        return not_found("database", command.app)
+    group = find_data_group(draft.state, database)
+    if draft.state.volumes[database.data.volume].node_id != command.writer or (group and group.failover):
+        # The leader counts on the stream as it was when the writer was lost.
+        return conflict(f"node {command.writer!r} counts as lost, or no longer writes the database")
+    stream = None
+    if command.node_id:
+        if group is None or command.node_id not in group.mirror_ids:
+            return conflict(f"node {command.node_id!r} is no longer to have a copy")
+        stream = WalStream(id=draft.mint(), node_id=command.node_id, group=group.id, epoch=group.epoch)
+    draft.put(replace(database, stream=stream))
+    return Done()
+
+
+def confirm_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
+    database = draft.state.databases.get(command.app)
+    stream = None if database is None else find_stream(draft.state, database)
+    if database is None or stream is None or stream.id != command.stream:
+        return conflict("the stream has ended meanwhile")
+    draft.put(replace(database, stream=replace(stream, is_confirmed=True)))
+    alert.resolve_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
+    return Done()

@@ -1,0 +1,172 @@
+"""Gives a database other data, and the image that opens it: by a restore, a major upgrade, or the undo of either."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import app as apps
+from consensus.apply import rollout, volume_data
+from consensus.apply.draft import Draft
+from consensus.apply.security_policy import refused_images
+from consensus.commands import (
+    AbortMajorUpgrade,
+    BeginMajorUpgrade,
+    FinishMajorUpgrade,
+    PassUpgradeCheck,
+    RestoreDatabase,
+    StartApp,
+    StopApp,
+    UndoVolume,
+)
+from consensus.model.copy_record import Undo, copy_id
+from consensus.model.database import Database, MajorUpgrade, ServerImage, UpgradeStage
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.event import EventType
+from consensus.model.namespace import short
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries.copy_records import find_live_copy, list_kept_copies
+from consensus.queries.databases import (
+    apply_server_image,
+    explain_upgrading,
+    find_present_data,
+    list_volume_databases,
+    read_server_image,
+)
+from consensus.queries.undo import describe_keeping
+from consensus.queries.volume_groups import is_in_pool
+
+
+def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
+    database = draft.state.databases.get(command.app)
+    if database is None or database.data is None or database.data.volume != command.volume:
+        return conflict(f"app {command.app!r} is no longer a database with that volume")
+    if upgrading := explain_upgrading(draft.state, command.app):
+        return conflict(upgrading)
+    order = Undo(cause=command.cause, index=draft.index)
+    refusal = _switch_image(draft, database, command.image, command.cause)
+    refusal = refusal or volume_data.replace_in_use(draft, command.volume, command.node_id, command.engine_name, order)
+    return refusal or Done()
+
+
+def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
+    """Undo as for any volume, and give a database the image back that it had with that data."""
+    for database in list_volume_databases(draft.state, command.name):
+        if upgrading := explain_upgrading(draft.state, database.app):
+            return conflict(upgrading)
+        if refusal := _switch_image(draft, database, database.earlier_images.get(command.copy_id), "an undo"):
+            return refusal
+    return volume_data.undo(draft, command)
+
+
+def _switch_image(draft: Draft, database: Database, image: ServerImage | None, cause: str) -> Refusal | None:
+    """Give the app `image`, if there is one, just before its data is replaced, and note the image of that data."""
+    if image is None or database.data is None:
+        return None
+    if refusal := _end_rollout(draft, database.app):
+        return refusal
+    state, volume = draft.state, database.data.volume
+    app, live = state.apps[database.app], find_live_copy(state, volume, state.volumes[volume].node_id)
+    present = read_server_image(app.spec, volume)
+    # The copies from before this switch that have no note were made with the present image, too.
+    kept = [copy.id for copy in list_kept_copies(state, state.volumes[volume]) if copy.undo is not None]
+    earlier = {key: database.earlier_images.get(key, present) for key in sorted(kept)}
+    if live is not None:
+        earlier[copy_id(live.engine_name)] = present
+    draft.put(replace(database, earlier_images={key: each for key, each in earlier.items() if each != image}))
+    spec = apply_server_image(app.spec, volume, image)
+    rollout.set_spec(draft, app, spec, draft.put_spec(spec), f"{cause}: {image.image}")
+    return None
+
+
+def _end_rollout(draft: Draft, name: str) -> Refusal | None:
+    """End a deployment that is only being watched, whose rollback would bring back an image of other data."""
+    app = draft.state.apps[name]
+    deployment = draft.state.find_deployment(app)
+    if deployment is None:
+        return None
+    if not rollout.is_only_watched(draft.state, deployment):
+        return conflict(f"deployment {app.rollout!r} of app {name!r} goes on; wait for it or roll it back")
+    ended = rollout.finish(draft, app, deployment, DeploymentStatus.COMPLETED, "its watch ended early")
+    rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, ended)
+    return None
+
+
+def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
+    state, name = draft.state, short(command.app)
+    database = state.databases.get(command.app)
+    if database is None or state.apps[command.app].spec.database is None:
+        return not_found("database", command.app)
+    if upgrading := explain_upgrading(state, command.app):
+        return conflict(upgrading)
+    if (data := find_present_data(state, database)) is None:
+        return conflict(f"database {name!r} has not run with its present data yet: start it first")
+    if not is_in_pool(state, data.volume):
+        return conflict(f"an upgrade works on a snapshot, and volume {short(data.volume)!r} is not in the storage pool")
+    spec = apply_server_image(state.apps[command.app].spec, data.volume, command.to)
+    if refusal := refused_images(draft, spec) or _end_rollout(draft, command.app):
+        return refusal
+    upgrade = MajorUpgrade(id=draft.mint(), to=command.to, is_trial=command.is_trial, started_at_s=draft.time_s)
+    draft.put(replace(database, upgrade=upgrade))
+    return Done()
+
+
+def _require_upgrade(draft: Draft, app: str, upgrade_id: str) -> tuple[Database, MajorUpgrade] | Refusal:
+    database = draft.state.databases.get(app)
+    if database is None or database.upgrade is None or database.upgrade.id != upgrade_id:
+        return conflict("there is no such upgrade")
+    return (database, database.upgrade) if database.upgrade.is_active else conflict("the upgrade has ended meanwhile")
+
+
+def pass_check(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
+    found = _require_upgrade(draft, command.app, command.upgrade)
+    if isinstance(found, Refusal):
+        return found
+    database, upgrade = found
+    if upgrade.is_trial:
+        return _end_upgrade(draft, database.app, "checked", command.message)
+    if upgrade.stage == "checking":
+        was_running = draft.state.apps[database.app].spec.replicas > 0
+        draft.put(replace(database, upgrade=replace(upgrade, stage="converting", was_running=was_running)))
+        apps.stop(draft, StopApp(database.app))
+    return Done()
+
+
+def abort_upgrade(draft: Draft, command: AbortMajorUpgrade) -> AnyOutcome:
+    found = _require_upgrade(draft, command.app, command.upgrade)
+    return found if isinstance(found, Refusal) else _end_upgrade(draft, command.app, "failed", command.problem)
+
+
+def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
+    found = _require_upgrade(draft, command.app, command.upgrade)
+    if isinstance(found, Refusal):
+        return found
+    (database, upgrade), data = found, found[0].data
+    volume = None if data is None else draft.state.volumes[data.volume]
+    live = None if volume is None else find_live_copy(draft.state, volume.name, volume.node_id)
+    if data is None or volume is None or live is None or live.engine_name != command.source:
+        return conflict("the volume has got other data meanwhile")
+    if upgrade.stage != "converting":
+        return conflict("the app has not been stopped")
+    cause = f"the upgrade to PostgreSQL {command.major}"
+    refusal = _switch_image(draft, database, replace(upgrade.to, mount_path=command.mount_path), cause)
+    order = Undo(cause=cause, index=draft.index)
+    if refusal := refusal or volume_data.replace_in_use(
+        draft, volume.name, command.node_id, command.engine_name, order
+    ):
+        return refusal
+    converted = find_live_copy(draft.state, volume.name, command.node_id)
+    assert converted is not None
+    facts = replace(data, directory=command.directory, major=command.major, line=converted.line)
+    draft.put(replace(draft.state.databases[database.app], data=facts, stream=None))
+    message = f"The data of version {data.major} is kept {describe_keeping(draft.state, volume)}"
+    return _end_upgrade(draft, database.app, "completed", message)
+
+
+def _end_upgrade(draft: Draft, app: str, stage: UpgradeStage, message: str) -> Done:
+    database = draft.state.databases[app]
+    assert database.upgrade is not None
+    ended = replace(database.upgrade, stage=stage, message=message, ended_at_s=draft.time_s)
+    draft.put(replace(database, upgrade=ended))
+    if ended.was_running:
+        apps.start(draft, StartApp(app))
+    return Done()

@@ -1,0 +1,123 @@
+"""Questions about databases (`consensus.model.database`). Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSchedule
+from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_major
+from consensus.model.image import image_fields
+from consensus.model.mounts import VolumeMount
+from consensus.model.namespace import in_command, short
+from consensus.model.volume_group import Mirror, VolumeGroup
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.volume_groups import find_group, list_group_tasks
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def find_data_group(state: State, database: Database) -> VolumeGroup | None:
+    return None if database.data is None else find_group(state, database.data.volume)
+
+
+def find_stream(state: State, database: Database) -> WalStream | None:
+    """Return the database's stream, unless its volumes have got another writer, other data or other mirrors since."""
+    stream, group = database.stream, find_data_group(state, database)
+    if stream is None or group is None or (stream.group, stream.epoch) != (group.id, group.epoch):
+        return None
+    return stream if stream.node_id in group.mirror_ids else None
+
+
+def find_confirmer(state: State, database: Database) -> str:
+    """Return the node that has every acknowledged commit beside the writer; "" if none is known to."""
+    stream, group = find_stream(state, database), find_data_group(state, database)
+    if stream is None or group is None or not stream.is_confirmed:
+        return ""
+    return stream.node_id if Mirror(stream.node_id, current=True) in group.mirrors else ""
+
+
+def list_volume_databases(state: State, volume: str) -> list[Database]:
+    return [state.databases[key] for key in state.find(lookups.DATABASES_BY_VOLUME, volume)]
+
+
+def map_confirmers(state: State, group: VolumeGroup) -> dict[str, str]:
+    """Return `find_confirmer` for each app with `database` that uses the group's volumes."""
+    tasks = (task for task in list_group_tasks(state, group) if not task.run and task.app in state.apps)
+    names = {task.app for task in tasks if state.specs[task.app, task.revision].database}
+    rows = (row for name in group.volumes for row in list_volume_databases(state, name))
+    names.update(row.app for row in rows if state.apps[row.app].spec.database)
+    return {
+        name: find_confirmer(state, state.databases[name]) if name in state.databases else "" for name in sorted(names)
+    }
+
+
+def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
+    """Return why the mirror on `node_id` may lack commits that a database has acknowledged; "" if it cannot."""
+    for name, confirmer in map_confirmers(state, group).items():
+        if not confirmer:
+            return f"no copy is known to have all commits of database {short(name)}"
+        if confirmer != node_id:
+            return f"only node {confirmer} is known to have all commits of database {short(name)}"
+    return ""
+
+
+def list_archiving_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
+    """Return the schedules whose backups are base backups. WAL cannot be replayed on a dump."""
+    return [each for each in state.list_backup_schedules(data.volume) if each.spec.dump is None]
+
+
+def find_present_data(state: State, database: Database) -> DataFacts | None:
+    """Return the facts about the database's data, unless the volume has got other data since."""
+    data = database.data
+    volume = None if data is None else state.volumes.get(data.volume)
+    copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
+    return data if data is not None and copy is not None and copy.line == data.line else None
+
+
+def find_data_mount(spec: AppSpec, volume: str) -> VolumeMount | None:
+    """Return where the spec mounts the database's volume; None for an anonymous volume or that of a replica."""
+    return next((mount for mount in spec.volumes if mount.name == volume and not mount.read_only), None)
+
+
+def read_server_image(spec: AppSpec, volume: str) -> ServerImage:
+    mount = find_data_mount(spec, volume)
+    return ServerImage(**image_fields(spec), mount_path="" if mount is None else mount.mount_path)
+
+
+def apply_server_image(spec: AppSpec, volume: str, image: ServerImage) -> AppSpec:
+    """Return the spec with another image, and with `volume` where that image expects it."""
+    own = find_data_mount(spec, volume) if image.mount_path else None
+    mounts = [replace(mount, mount_path=image.mount_path) if mount is own else mount for mount in spec.volumes]
+    return replace(spec, **image_fields(image), volumes=mounts)
+
+
+def explain_upgrading(state: State, app: str) -> str:
+    """Return why the app must stay as it is for now; "" if no major upgrade of it goes on."""
+    database = state.databases.get(app)
+    if database is None or database.upgrade is None or not database.upgrade.is_active:
+        return ""
+    command = f"hivemind database upgrade {in_command(app, database.namespace)} --cancel"
+    return f"database {short(app)} is being upgraded to {database.upgrade.to.image}: wait for that, or run `{command}`"
+
+
+def explain_other_major(state: State, spec: AppSpec) -> str:
+    """Return why the tag of the spec's image cannot open the app's data; "" if it may."""
+    database = state.databases.get(spec.name)
+    data = None if database is None or spec.database is None else find_present_data(state, database)
+    major = guess_major(spec.image)
+    if data is None or major in (None, data.major) or spec.image == state.apps[spec.name].spec.image:
+        return ""
+    is_mounted = any(mount.may_mean(data.volume) for mount in spec.volumes)
+    was_named = any(mount.may_mean(data.volume) for mount in state.apps[spec.name].spec.volumes)
+    return describe_other_major(spec, major or 0, data.major) if is_mounted or not was_named else ""
+
+
+def describe_other_major(spec: AppSpec, of_image: int, of_data: int) -> str:
+    """Say that the spec's image has another major version than the data, and how to go on."""
+    argument = in_command(spec.name, spec.namespace)
+    problem = f"{spec.image} is PostgreSQL {of_image}, and the data of {short(spec.name)} is of version {of_data}"
+    if of_image > of_data:
+        return f"{problem}: convert it first, with `hivemind database upgrade {argument} --image {spec.image}`"
+    way_back = f"take an upgrade back with `hivemind database undo {argument}`"
+    return f"{problem}: name an image of version {of_data}, or {way_back}"

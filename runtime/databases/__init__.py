@@ -1,0 +1,24 @@
+"""Apps that are databases. The words are those of `consensus.model.database`.
+
+services      the calls of the API and of a writer
+node          puts the modules below together, and follows the state
+versions      keeps an image from starting on the data of another major version
+helpers       containers of the database's image beside its replica
+
+On the node of the server:
+
+watch         the work for one running server, and its alerts
+session       a `psql` in the server's container
+server        what is asked of the server and changed there; `settings` is pure, and has the text of its files
+positions     pure: places in the WAL, and the names of its files
+confirmation  keeps a mirror confirming the commits, and the cluster's record of that true
+archiver      sends the WAL to the target of a backup schedule
+archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore
+restore       makes a volume with the data of a given time; `upgrade` makes one for another major version
+workbench     runs the steps of both, which are in workbench.sh
+
+On a mirror:
+
+receivers     runs `pg_receivewal`, and keeps its files
+replay        adds these files to a copy that takes over
+"""

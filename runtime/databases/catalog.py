@@ -1,0 +1,261 @@
+"""The names of the objects in an archive of WAL, and which times they can restore. Pure.
+
+The objects are in the folder ``wal`` beside the schedule's backups. Their names begin with their history:
+
+    HISTORY.wal.TIMELINE.START.END.UNTIL      a `Chunk`
+    HISTORY.fork.TIMELINE.PARENT.BEGIN.START  a `Fork`
+    HISTORY.base.TIMELINE.START.END.AT.NUMBER a `Base`
+
+Positions are hexadecimal, and times are Unix milliseconds. Later versions must read these names, too.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec import Struct
+
+from runtime.databases.positions import Timeline
+from runtime.volumes.backups.names import BackupName
+
+_NAME = re.compile(
+    r"([0-9a-f]{6})-([0-9a-f]*)-([0-9]{1,20})-([0-9a-f]*)\.(wal|fork|base)((?:\.[0-9A-F]{1,16}){4,5})\.zst(\.sealed)?"
+)
+
+
+class History(Struct, frozen=True, order=True):
+    """One unbroken past of a database, in which no position of a timeline ever has other contents.
+
+    Attributes:
+        owner, line: as in the names of backups. A restore, a rollback and an undo each begin a new line.
+        system: as in `Facts`.
+        key: tells the passphrase from others; "" if the objects are not encrypted.
+    """
+
+    owner: str
+    line: str
+    system: str
+    key: str = ""
+
+    def name(self, kind: str, *fields: str) -> str:
+        suffix = ".zst.sealed" if self.key else ".zst"
+        return f"{self.owner}-{self.line}-{self.system}-{self.key}.{kind}.{'.'.join(fields)}{suffix}"
+
+
+class Chunk(Struct, frozen=True, order=True):
+    """The bytes from `start` to `end` in the files of a timeline.
+
+    Attributes:
+        until_ms: the WAL up to `end` has all commits up to this time, and a later one. 0 if that is not known.
+    """
+
+    history: History
+    timeline: int
+    start: int
+    end: int
+    until_ms: int = 0
+
+    @property
+    def name(self) -> str:
+        return self.history.name("wal", *_encode(self.timeline, self.start, self.end), str(self.until_ms))
+
+
+class Fork(Struct, frozen=True):
+    """The beginning of a timeline. Its files have the WAL from `start` on, the beginning of its first segment."""
+
+    history: History
+    timeline: Timeline
+    start: int
+
+    @property
+    def name(self) -> str:
+        own = self.timeline
+        return self.history.name("fork", *_encode(own.number, own.parent, own.begin, self.start))
+
+
+class Base(Struct, frozen=True):
+    """A backup that WAL can be replayed on. The object has its `BaseFacts`.
+
+    Attributes:
+        start: the beginning of the first segment that a restore needs.
+        end, at_ms: the backup has no WAL beyond this position, and no commit after this time.
+        number: that of the backup.
+    """
+
+    history: History
+    timeline: int
+    start: int
+    end: int
+    at_ms: int
+    number: int
+
+    @property
+    def name(self) -> str:
+        fields = *_encode(self.timeline, self.start, self.end), str(self.at_ms), str(self.number)
+        return self.history.name("base", *fields)
+
+
+class BaseFacts(Struct, frozen=True, kw_only=True):
+    """What a restore must know of the server that a base backup is from. See `DataFacts`."""
+
+    major: int
+    image: str
+    directory: str
+    preloaded: str
+    segment_bytes: int
+
+
+Entry = Chunk | Fork | Base
+
+
+def _encode(*numbers: int) -> list[str]:
+    return [f"{number:08X}" for number in numbers]
+
+
+def parse_entry(name: str) -> Entry | None:
+    """Return what an object is; None if it is none of the archive's."""
+    if (match := _NAME.fullmatch(name)) is None:
+        return None
+    history, fields = History(*match.group(1, 2, 3, 4)), match[6][1:].split(".")
+    timeline, first, second = (int(field, 16) for field in fields[:3])
+    entry: Entry | None = None
+    if match[5] == "fork":
+        entry = Fork(history, Timeline(timeline, first, second), int(fields[3], 16))
+    elif all(map(str.isdecimal, fields[3:])) and len(fields) == (5 if match[5] == "base" else 4):
+        entry = (Base if match[5] == "base" else Chunk)(history, timeline, first, second, *map(int, fields[3:]))
+    return entry if entry is not None and entry.name == name else None
+
+
+class Chain(Struct, frozen=True):
+    """A base backup, and the WAL that follows it without a gap.
+
+    Attributes:
+        chunks: in the order of their replay, each with the last time that the chain restores up to there.
+        until_ms: the last time that it can restore; 0 if there is none yet.
+        end: the timeline and the position at which the WAL ends.
+    """
+
+    base: Base
+    backup: str
+    chunks: list[tuple[Chunk, int]]
+    until_ms: int
+    end: tuple[int, int]
+
+    @property
+    def seconds(self) -> tuple[int, int]:
+        """The first and the last Unix second that it restores. The last one has all commits that the archive has."""
+        return math.ceil(self.base.at_ms / 1000), math.ceil(self.until_ms / 1000)
+
+    def cut(self, at_s: float) -> list[Chunk]:
+        """Return the chunks that have the commits up to a Unix time."""
+        enough = (i for i, (_, until_ms) in enumerate(self.chunks) if until_ms >= at_s * 1000)
+        return [chunk for chunk, _ in self.chunks[: next(enough, len(self.chunks)) + 1]]
+
+
+class Catalog:
+    """The objects of an archive, with the backups of its schedule."""
+
+    def __init__(self, entries: Iterable[Entry], backups: Iterable[BackupName]) -> None:
+        self._backups = {(each.owner, each.line, each.number): each.text for each in backups if not each.dump}
+        self._entries: dict[History, dict[Entry, None]] = defaultdict(dict)
+        for entry in entries:
+            self.add(entry)
+
+    def add(self, entry: Entry) -> None:
+        self._entries[entry.history][entry] = None
+
+    def discard(self, entry: Entry) -> None:
+        self._entries[entry.history].pop(entry, None)
+
+    def __contains__(self, entry: Entry) -> bool:
+        return entry in self._entries.get(entry.history, ())
+
+    @property
+    def histories(self) -> list[History]:
+        return sorted(self._entries)
+
+    def list_entries(self, history: History) -> list[Entry]:
+        return list(self._entries.get(history, ()))
+
+    def _map_bases(self, history: History) -> dict[Base, str]:
+        """Return the bases whose backups still exist, oldest first, with the names of these."""
+        bases = sorted((each for each in self.list_entries(history) if isinstance(each, Base)), key=lambda b: b.number)
+        names = {base: self._backups.get((history.owner, history.line, base.number)) for base in bases}
+        return {base: name for base, name in names.items() if name is not None}
+
+    def map_ends(self, history: History) -> dict[int, int]:
+        """Return the position up to which each timeline is archived."""
+        chunks = sorted(each for each in self.list_entries(history) if isinstance(each, Chunk))
+        ends: dict[int, int] = {}
+        for chunk in chunks:
+            ends[chunk.timeline] = max(chunk.end, ends.get(chunk.timeline, 0))
+        return ends
+
+    def list_forks(self, history: History, timeline: int) -> list[Timeline]:
+        """Return the timeline and its ancestors, oldest first, as far as they have parents."""
+        forks = {each.timeline.number: each.timeline for each in self.list_entries(history) if isinstance(each, Fork)}
+        found: list[Timeline] = []
+        while (fork := forks.pop(timeline, None)) is not None:
+            found, timeline = [fork, *found], fork.parent
+        return found
+
+    def _iterate_chains(self, history: History, bases: Iterable[Base], *, skips: bool) -> Iterator[Chain]:
+        entries, names = self.list_entries(history), self._map_bases(history)
+        chunks: dict[int, list[Chunk]] = defaultdict(list)
+        for chunk in sorted(each for each in entries if isinstance(each, Chunk)):
+            chunks[chunk.timeline].append(chunk)
+        forks = sorted((each for each in entries if isinstance(each, Fork)), key=lambda fork: fork.timeline.number)
+        children = {fork.timeline.parent: fork for fork in forks if fork.timeline.parent < fork.timeline.number}
+        covered_ms = 0
+        for base in bases:
+            if not (skips and base.at_ms <= covered_ms) and (chain := _follow(base, names[base], chunks, children)):
+                covered_ms = chain.until_ms
+                yield chain
+
+    def list_chains(self, history: History) -> list[Chain]:
+        """Return a chain for each stretch of the history without a gap, oldest first."""
+        return list(self._iterate_chains(history, self._map_bases(history), skips=True))
+
+    def find_chain(self, history: History, at_s: float) -> Chain | None:
+        """Return the chain with the newest base that restores a Unix time."""
+        bases = [base for base in reversed(self._map_bases(history)) if base.at_ms <= at_s * 1000]
+        chains = self._iterate_chains(history, bases, skips=False)
+        return next((chain for chain in chains if chain.until_ms and at_s <= chain.seconds[1]), None)
+
+    def list_expired(self, present: History) -> list[Entry]:
+        """Return the objects of this schedule that no backup needs any more. Those of other schedules never expire."""
+        expired: list[Entry] = []
+        for history in (each for each in self.histories if each.owner == present.owner):
+            bases = self._map_bases(history)
+            first = min((base.start for base in bases), default=0 if history == present else math.inf)
+            for entry in self.list_entries(history):
+                if isinstance(entry, Base):
+                    is_needed = entry in bases
+                else:
+                    is_needed = entry.end > first if isinstance(entry, Chunk) else first < math.inf
+                if not is_needed:
+                    expired.append(entry)
+        return expired
+
+
+def _follow(base: Base, backup: str, chunks: Mapping[int, list[Chunk]], children: Mapping[int, Fork]) -> Chain | None:
+    """Return the chain of a base; None if it has WAL that a failover has left behind."""
+    timeline, position, taken, until_ms = base.timeline, base.start, [], 0
+    if timeline in children and children[timeline].timeline.begin < base.end:
+        return None
+    while True:
+        fork = children.get(timeline)
+        limit = math.inf if fork is None else fork.start
+        for chunk in chunks.get(timeline, ()):
+            if chunk.start > position or position >= limit:
+                break
+            if chunk.end > position:
+                # Beyond the fork, a lost writer may have archived commits that were never acknowledged.
+                position, until_ms = chunk.end, max(until_ms, chunk.until_ms if chunk.end <= limit else 0)
+                taken.append((chunk, until_ms))
+        if fork is None or position < limit:
+            return Chain(base, backup, taken, until_ms if until_ms >= base.at_ms else 0, (timeline, position))
+        timeline, position = fork.timeline.number, fork.start

@@ -1,0 +1,303 @@
+"""Keeps a mirror confirming the commits of a server, and the cluster's record of that true.
+
+The order of the steps is that of Patroni's synchronous mode:
+
+    open a stream → its receiver catches up → commits wait for it → a round with all earlier commits → confirm it
+    end the stream in the log → only then do commits stop waiting for it
+
+The daemons are not on the way of a commit, so commits go on while either of them restarts.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.commands import ConfirmWalStream, OpenWalStream
+from consensus.model.database import WalStream
+from consensus.queries.copy_records import is_away
+from consensus.queries.databases import find_data_group, find_stream, map_confirmers
+from consensus.queries.volume_groups import count_copies
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
+from consensus.store.state import State
+from runtime.backoff import Backoff
+from runtime.databases.server import Progress
+from runtime.databases.services import ServerStatus
+from runtime.databases.session import QueryFailed, describe_first
+from runtime.databases.settings import MOST_KEPT_MIB, PREFIX
+from runtime.volumes.results import VolumeError
+
+log = structlog.get_logger()
+
+STALL_S = 5.0
+"""How long commits wait for a receiver that makes no progress, before it is given up."""
+NOBODY = f"{PREFIX}nobody"
+"""The name of no receiver. Commits that wait for it go on once a real one is named."""
+_START_S = 40.0
+"""How long a receiver may take to begin while no commit waits for it."""
+_TICK_S, _QUICK_TICK_S = 1.0, 0.2
+_FRESH_S = 30.0
+"""The age up to which a mirror's round shows that it can keep up."""
+_TRIM_BYTES = 16 << 20
+_MOST_UNTRIMMED_BYTES = MOST_KEPT_MIB << 20
+_FIRST_PAUSE_S, _LAST_PAUSE_S = 2.0, 60.0
+
+
+class Commits(Protocol):
+    """The methods of `Server` that this module needs."""
+
+    async def observe(self, standby: str) -> Progress: ...
+    async def require(self, standby: str) -> None: ...
+    async def settle(self) -> None: ...
+    async def admit(self, stream_id: str) -> str: ...
+    async def dismiss(self) -> None: ...
+
+
+class Delivered(Protocol):
+    @property
+    def at_s(self) -> float: ...
+
+
+class RoundLink(Protocol):
+    """What this module needs of `runtime.volumes.mirrors.sender.Link`."""
+
+    @property
+    def problem(self) -> str: ...
+    @property
+    def delivered(self) -> Delivered | None: ...
+    async def deliver(self) -> Delivered: ...
+
+
+class ConfirmationDeps(Struct, frozen=True, kw_only=True):
+    """What reaches the cluster and the mirrors.
+
+    Attributes:
+        find_link: `(group id, epoch, node id)` → the link that sends the rounds, if this node has one.
+        receive: `(stream, password, resumes)` → returns when the receiver has logged in. Raises VolumeError.
+        trim: `(stream, position)`, as `TrimRequest`. Raises VolumeError.
+        is_unfenced: whether an admin lets this node's writers serve without a leader.
+    """
+
+    node_id: str
+    get_state: Callable[[], State]
+    proposer: Proposer
+    find_link: Callable[[str, int, str], RoundLink | None]
+    receive: Callable[[WalStream, str, bool], Awaitable[None]]
+    trim: Callable[[WalStream, int], Awaitable[None]]
+    is_unfenced: Callable[[], bool]
+
+
+class _GivenUp(Exception):
+    """The stream cannot go on; the text says why."""
+
+
+def name_standby(stream_id: str) -> str:
+    return f"{PREFIX}{stream_id}"
+
+
+class Confirmation:
+    """Lasts as long as one session with the server of the database `app`, whose row has its data.
+
+    Attributes:
+        status: without `archives`.
+    """
+
+    def __init__(self, app: str, server: Commits, deps: ConfirmationDeps) -> None:
+        self.status = ServerStatus()
+        self._app = app
+        self._server = server
+        self._deps = deps
+        self._ended = ""
+        """The id of the last stream that was given up, which the state may still have."""
+        self._failure = ""
+        self._pauses: dict[str, Backoff] = {}
+        self._again_at_s: dict[str, float] = {}
+        self._has_slots = True
+
+    async def run(self) -> None:
+        """Run until cancelled. Raises SessionLost and QueryFailed."""
+        while True:
+            if (stream := self._find_stream()) is not None:
+                await self._follow(stream)
+            await self._move_on()
+            if self._find_stream() is None:
+                await trio.sleep(_TICK_S)
+
+    def _find_stream(self) -> WalStream | None:
+        state = self._deps.get_state()
+        stream = find_stream(state, state.databases[self._app]) if self._app in state.databases else None
+        return None if stream is None or stream.id == self._ended else stream
+
+    def _waits(self) -> bool:
+        """Whether commits are to wait while no mirror confirms them."""
+        state = self._deps.get_state()
+        app, database = state.apps.get(self._app), state.databases.get(self._app)
+        if app is None or database is None or database.data is None:
+            return False
+        return app.spec.without_copy == "wait" and count_copies(state, database.data.volume) > 1
+
+    # -- without a stream
+
+    async def _move_on(self) -> None:
+        """End the recorded stream, open one to a mirror if there is a fit one, and let commits follow."""
+        seen, state = await self._server.observe(NOBODY), self._deps.get_state()
+        if (database := state.databases.get(self._app)) is None:
+            return
+        node_id, lack = ("", seen.obstacle) if seen.obstacle else self._choose_mirror()
+        wanted = NOBODY if self._waits() and not seen.obstacle else ""
+        is_ours = seen.standby.startswith(PREFIX) or not seen.standby
+        self._note(seen, self._failure if lack == "paused" else lack or "a copy is about to confirm them")
+        # An earlier ConfirmWalStream may still be on its way, so the state alone does not allow commits to go on.
+        if node_id or database.stream is not None or (is_ours and seen.standby not in ("", wanted)):
+            attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
+            if not attempt.is_accepted and not self._needs_no_record():
+                self._note(seen, f"the cluster cannot record that their copy is gone: {attempt.problem}")
+                return
+        if is_ours and seen.standby != wanted:
+            await self._server.require(wanted)
+        if self._has_slots:
+            await self._server.dismiss()
+            self._has_slots = False
+
+    def _needs_no_record(self) -> bool:
+        """Whether no copy takes over on the strength of the record, or an admin answers for that."""
+        state = self._deps.get_state()
+        group = find_data_group(state, state.databases[self._app]) if self._app in state.databases else None
+        return (group is not None and group.fence == "off") or self._deps.is_unfenced()
+
+    def _choose_mirror(self, but: str = "") -> tuple[str, str]:
+        """Return the node for a new stream, or else why there is none; "paused" if it has just failed."""
+        state, now_s = self._deps.get_state(), trio.current_time()
+        group = find_data_group(state, state.databases[self._app]) if self._app in state.databases else None
+        if group is None or not group.mirrors:
+            return "", "its volume has no copy on another node"
+        lacks = {}
+        for node_id in group.mirror_ids:
+            link = self._deps.find_link(group.id, group.epoch, node_id)
+            is_fresh = link is not None and link.delivered is not None and now_s - link.delivered.at_s < _FRESH_S
+            if is_away(state, node_id):
+                lacks[node_id] = f"node {node_id}, which has the copy, is down"
+            elif link is not None and link.problem:
+                lacks[node_id] = f"the copy is late: {link.problem}"
+            elif not is_fresh and not self._waits():
+                lacks[node_id] = f"the copy on node {node_id} is not up to date yet"
+            elif node_id == but or now_s < self._again_at_s.get(node_id, -math.inf):
+                lacks[node_id] = "paused"
+        # Databases whose volumes fail over together need the same mirror.
+        taken = map_confirmers(state, group).values()
+        fit = sorted((node_id not in taken, node_id) for node_id in group.mirror_ids if node_id not in lacks)
+        return (fit[0][1], "") if fit else ("", min(lacks.values()))
+
+    def _note(self, seen: Progress, problem: str, stream: WalStream | None = None) -> None:
+        receiver = seen.receiver if stream is not None else None
+        is_confirmed = receiver is not None and receiver.is_synchronous and not problem
+        self.status = ServerStatus(
+            commits="confirmed" if is_confirmed else "waiting" if seen.standby.startswith(PREFIX) else "alone",
+            stream="" if stream is None else stream.id,
+            lag_bytes=None if receiver is None or not receiver.flushed else max(0, seen.position - receiver.flushed),
+            problem=problem,
+        )
+
+    # -- with a stream
+
+    async def _follow(self, stream: WalStream) -> None:
+        """Return when the stream has ended, or must be ended."""
+        self._has_slots, began_s = True, trio.current_time()
+        try:
+            async with trio.open_nursery() as nursery:
+                await self._watch(stream, nursery)
+                nursery.cancel_scope.cancel()
+        except* (_GivenUp, VolumeError, QueryFailed) as errors:
+            reason = describe_first(errors)
+            self._failure = f"node {stream.node_id} cannot confirm them: {reason}"
+            log.warning("wal_stream_given_up", app=self._app, node=stream.node_id, reason=reason)
+            pauses = self._pauses.setdefault(stream.node_id, Backoff(first_s=_FIRST_PAUSE_S, last_s=_LAST_PAUSE_S))
+            if trio.current_time() - began_s > _LAST_PAUSE_S:
+                pauses.reset()
+            self._again_at_s[stream.node_id] = trio.current_time() + pauses.next_s()
+        self._ended = stream.id
+
+    async def _watch(self, stream: WalStream, nursery: trio.Nursery) -> None:
+        name, before, farthest = name_standby(stream.id), None, 0
+        moved_s, started_s = trio.current_time(), -math.inf
+        has_streamed, is_confirming = stream.is_confirmed, False
+        positions: deque[tuple[float, int]] = deque()
+        nursery.start_soon(self._trim, stream, positions)
+        while (current := self._find_stream()) is not None and current.id == stream.id:
+            asked_s, seen = trio.current_time(), await self._server.observe(name)
+            receiver = seen.receiver
+            if seen.obstacle or (current.is_confirmed and seen.standby != name):
+                raise _GivenUp(seen.obstacle or "the server no longer waits for it")
+            if not positions or seen.position - positions[-1][1] >= _TRIM_BYTES:
+                positions.append((trio.current_time(), seen.position))
+            if seen.position - positions[0][1] > _MOST_UNTRIMMED_BYTES:
+                raise _GivenUp("its copy is too far behind")
+            if _has_moved(before, seen, farthest) or self._is_awaited(stream):
+                moved_s = trio.current_time()
+            is_stalled = asked_s - moved_s > (STALL_S if seen.standby else _START_S)
+            if is_stalled:
+                raise _GivenUp("its receiver does not answer")
+            if receiver is None and started_s < moved_s and not self._is_awaited(stream):
+                started_s = trio.current_time()
+                password = await self._server.admit(stream.id)
+                nursery.start_soon(self._deps.receive, stream, password, has_streamed)
+            elif receiver is not None and receiver.is_streaming and receiver.flushed:
+                has_streamed = True
+                if seen.standby != name:
+                    await self._server.require(name)
+                elif receiver.is_synchronous and not (current.is_confirmed or is_confirming):
+                    is_confirming = True
+                    nursery.start_soon(self._confirm, stream)
+            self._note(seen, self._explain_waiting(stream, seen), stream)
+            before, farthest = seen, max(farthest, 0 if receiver is None else receiver.flushed)
+            await trio.sleep(_TICK_S if current.is_confirmed and receiver is not None else _QUICK_TICK_S)
+
+    def _explain_waiting(self, stream: WalStream, seen: Progress) -> str:
+        if self._is_awaited(stream):
+            return f"node {stream.node_id}, which has the copy, is down"
+        return "" if seen.receiver and seen.receiver.is_synchronous else "a copy is about to confirm them"
+
+    def _is_awaited(self, stream: WalStream) -> bool:
+        """Whether commits wait for a node that is down in any case. It then stays the one that may take over."""
+        is_down = is_away(self._deps.get_state(), stream.node_id)
+        return is_down and self._waits() and not self._choose_mirror(but=stream.node_id)[0]
+
+    async def _confirm(self, stream: WalStream) -> None:
+        await self._server.settle()
+        while (link := self._deps.find_link(stream.group, stream.epoch, stream.node_id)) is None:  # noqa: ASYNC110
+            await trio.sleep(_QUICK_TICK_S)
+        await link.deliver()
+        confirm = ConfirmWalStream(self._app, stream.id)
+        while not (await try_command(self._deps.proposer, confirm)).is_answered:  # noqa: ASYNC110
+            await trio.sleep(_TICK_S)
+
+    async def _trim(self, stream: WalStream, positions: deque[tuple[float, int]]) -> None:
+        """Let the mirror delete the WAL that its copy has, too. `positions` has the times at which they were passed."""
+        while True:
+            await trio.sleep(_TICK_S)
+            link = self._deps.find_link(stream.group, stream.epoch, stream.node_id)
+            round_s = -math.inf if link is None or link.delivered is None else link.delivered.at_s
+            if not (covered := [position for at_s, position in positions if at_s <= round_s][1:]):
+                continue
+            try:
+                await self._deps.trim(stream, covered[-1])
+            except VolumeError as error:
+                log.info("wal_not_trimmed", app=self._app, node=stream.node_id, reason=str(error))
+                continue
+            while positions[0][1] < covered[-1]:
+                positions.popleft()
+
+
+def _has_moved(before: Progress | None, seen: Progress, farthest: int) -> bool:
+    """Return whether the receiver has answered since `before`, and has caught up or got beyond `farthest`."""
+    if seen.receiver is None or before is None:
+        return False
+    has_replied = before.receiver is None or seen.receiver.replied != before.receiver.replied
+    return has_replied and (seen.receiver.flushed >= before.position or seen.receiver.flushed > farthest)

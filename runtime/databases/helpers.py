@@ -1,0 +1,56 @@
+"""Containers of a database's image that are no replicas. They have no network, and the agent leaves them alone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
+from runtime import labels
+from runtime.engine.base import ContainerSpec, Engine
+from runtime.engine.errors import ContainerNotFound
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+
+
+class Helpers:
+    """Containers by a key of the caller's choice. All methods raise EngineError."""
+
+    def __init__(self, engine: Engine, pulls: ImagePulls, cluster_id: str, node_id: str) -> None:
+        self.engine = engine
+        self._pulls = pulls
+        self._node_id = node_id
+        self._own = labels.own_labels(cluster_id, node_id)
+
+    async def start(self, key: str, app: AppSpec, container: ContainerSpec) -> str:
+        """Start `container` with the image of `app`, in place of an earlier one of that key. Returns its id."""
+        request = ImageRequest(app.pinned_image, app.namespace, "never" if app.pull_policy == "never" else "missing")
+        await self._pulls.ensure(request, lambda _: None)
+        await self.remove(key)
+        with self._pulls.lent_names.use(self._pulls.name_on_engine(app.pinned_image, app.namespace)) as image:
+            wanted = replace(
+                container,
+                name=self._name(key),
+                image=image,
+                labels={**self._own, labels.HELPER: key},
+                network="none",
+                security_opt=("no-new-privileges=true",),
+            )
+            engine_id = await self.engine.create(wanted)
+        await self.engine.start(engine_id)
+        return engine_id
+
+    async def remove(self, key: str) -> None:
+        """Remove a container, if there is one, with the empty volumes that the engine has made for its image."""
+        with suppress(ContainerNotFound):
+            await self.engine.remove(self._name(key), force=True, volumes=True)
+
+    async def remove_all(self, is_left_over: Callable[[str], bool]) -> None:
+        for container in await self.engine.list(self._own):
+            key = container.labels.get(labels.HELPER)
+            if key is not None and labels.TASK not in container.labels and is_left_over(key):
+                await self.remove(key)
+
+    def _name(self, key: str) -> str:
+        return f"hivemind-{self._node_id}.{key}"

@@ -1,0 +1,181 @@
+"""This node's share in databases: as the node of a server, and as a mirror. Without any, nothing here wakes."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Hashable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import structlog
+import trio
+
+from consensus.model.backup import BackupSpec
+from consensus.model.task import Task, TaskState
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.databases import find_stream, list_volume_databases
+from consensus.replica.state_machine import Written
+from consensus.store import lookups
+from consensus.store.state import State
+from runtime.databases.archiver import Archiver
+from runtime.databases.helpers import Helpers
+from runtime.databases.receivers import Receivers
+from runtime.databases.restore import Restorer
+from runtime.databases.server import Moment
+from runtime.databases.services import RANGES, RECEIVE, RESTORE, STATUS, TRIM, ServerStatus
+from runtime.databases.upgrade import Upgrader
+from runtime.databases.watch import ServerWatch, WatchDeps
+from runtime.databases.workbench import Workbench
+from runtime.supervision.workers import Work, Workers
+from runtime.volumes.data import VolumeData
+from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.results import VolumeError
+
+log = structlog.get_logger()
+
+_CLEAN_AGAIN_S = 5.0
+
+
+class _Witness:
+    """A `SnapshotWitness` for the archiver of a running server."""
+
+    def __init__(self, archiver: Archiver, before: Moment) -> None:
+        self._archiver = archiver
+        self._before = before
+        self._after: Moment | None = None
+
+    async def note_snapshot(self) -> None:
+        self._after = await self._archiver.read_moment()
+
+    def note_stored(self, number: int) -> None:
+        if self._after is not None:
+            self._archiver.add_base(self._before, self._after, number)
+
+
+class NodeDatabases:
+    """Serves the calls of databases from its creation on. `caught_up` returns once the replica has caught up."""
+
+    def __init__(
+        self,
+        deps: WatchDeps,
+        helpers: Helpers,
+        data: VolumeData,
+        store: MirrorStore,
+        data_dir: Path,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._deps = deps
+        self._fsm = fsm = deps.fsm
+        self._node_id = node_id = deps.nodes.node_id
+        self._caught_up = caught_up
+        self._watches: dict[str, tuple[Hashable, ServerWatch]] = {}
+        self._workbench = Workbench(helpers, data_dir.absolute() / "database-work")
+        self._upgrader = Upgrader(node_id, fsm, deps.proposer, data, store.pool, self._workbench)
+        self.receivers = Receivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
+        restorer = Restorer(lambda: fsm.state, deps.backups, data, self._workbench, self._find_archivers)
+        deps.nodes.serve(STATUS, self._report)
+        deps.nodes.serve(RANGES, restorer.list_ranges)
+        deps.nodes.serve(RESTORE, restorer.restore)
+        deps.nodes.serve(RECEIVE, self.receivers.receive)
+        deps.nodes.serve(TRIM, self.receivers.trim)
+
+    async def _report(self, apps: list[str]) -> dict[str, ServerStatus]:
+        return {app: self._watches[app][1].status for app in apps if app in self._watches}
+
+    def _find_archivers(self, app: str) -> dict[str, Archiver]:
+        return self._watches[app][1].archivers if app in self._watches else {}
+
+    async def find_witness(self, spec: BackupSpec) -> _Witness | None:
+        """Return what makes the schedule's next backup a base backup; None if no running server archives to it."""
+        for database in list_volume_databases(self._fsm.state, spec.volume):
+            archiver = self._find_archivers(database.app).get(spec.name)
+            if archiver is not None and (before := await archiver.read_moment()) is not None:
+                return _Witness(archiver, before)
+        return None
+
+    async def run(self) -> None:
+        """Run until cancelled.
+
+        Servers are attended also without a leader: their receivers may have to be connected again.
+        """
+        changed = trio.Event()
+
+        def note_entry(rows: Written | None) -> None:
+            if rows is None or any(self._is_concerned(table, key) for table, key in rows):
+                changed.set()
+
+        self._fsm.on_write(note_entry)
+        try:
+            async with trio.open_nursery() as nursery:
+                workers = Workers(nursery)
+                while True:
+                    changed = trio.Event()
+                    workers.update(self._plan(self._fsm.state))
+                    await changed.wait()
+        finally:
+            self._fsm.off_write(note_entry)
+            self._watches = {}
+
+    def _is_concerned(self, table: str, key: Any) -> bool:
+        """Return whether a written row can change this node's work."""
+        state = self._fsm.state
+        if table != "tasks":
+            return table == "databases" or (table in ("volume_groups", "live_copies") and bool(state.databases))
+        if (task := state.tasks.get(key)) is None:
+            return any(watch.task_id == key for _, watch in self._watches.values())
+        return task.app in state.databases or state.specs[task.app, task.revision].database is not None
+
+    def _plan(self, state: State) -> dict[Hashable, tuple[str, Work]]:
+        earlier, self._watches = self._watches, {}
+        wanted: dict[Hashable, tuple[str, Work]] = {"left over": ("work of databases", self._clear)}
+        for task, engine_id in self._list_servers(state):
+            run, spec = (engine_id, task.status.restart_count), state.specs[task.app, task.revision]
+            is_same = task.app in earlier and earlier[task.app][0] == run
+            watch = earlier[task.app][1] if is_same else ServerWatch(task, spec, engine_id, self._deps)
+            self._watches[task.app], wanted[watch] = (run, watch), (f"database {task.app}", watch.run)
+        streams = []
+        for database in state.databases.values():
+            data, upgrade = database.data, database.upgrade
+            copy = None if data is None else find_live_copy(state, data.volume, self._node_id)
+            if data is not None and copy is not None and upgrade is not None and upgrade.is_active:
+                work = partial(self._when_current, partial(self._upgrader.run, database.app, data, upgrade))
+                wanted[upgrade.id, upgrade.stage, copy.engine_name] = f"upgrade of database {database.app}", work
+            if (stream := find_stream(state, database)) is not None and stream.node_id == self._node_id:
+                streams.append(stream.id)
+        wanted[frozenset(streams)] = "received WAL", partial(self._when_current, self._clean)
+        return wanted
+
+    def _list_servers(self, state: State) -> Iterator[tuple[Task, str]]:
+        """Yield the replicas of present and former databases that run on this node, with their engine's ids."""
+        # An app gets its row when the deployment that makes it a database is through.
+        for name in sorted({*state.databases, *(app for app, _ in state.find(lookups.DATABASE_SPECS, "postgres"))}):
+            for task in state.list_app_tasks(name):
+                is_running = task.wanted and not task.run and task.status.state is TaskState.RUNNING
+                is_server = name in state.databases or state.specs[name, task.revision].database is not None
+                if task.node_id == self._node_id and is_running and is_server and task.status.engine_id is not None:
+                    yield task, task.status.engine_id
+
+    async def _when_current(self, work: Work) -> None:
+        await self._caught_up()
+        await work()
+
+    async def _clean(self) -> None:
+        await _repeat(self.receivers.clean, "received_wal_not_cleaned")
+
+    async def _clear(self) -> None:
+        async def clear() -> bool:
+            await self._workbench.clear()
+            return True
+
+        await _repeat(clear, "database_work_not_cleared")
+
+
+async def _repeat(attempt: Callable[[], Awaitable[bool]], event: str) -> None:
+    """Call `attempt` until it returns True."""
+    while True:
+        try:
+            if await attempt():
+                return
+        except VolumeError as error:
+            log.warning(event, reason=str(error))
+        await trio.sleep(_CLEAN_AGAIN_S)

@@ -1,0 +1,307 @@
+"""Runs the receivers of the streams to this node, and keeps their WAL until its copies have that, too.
+
+    <data-dir>/wal/STREAM/about.json   a `_Folder`
+    <data-dir>/wal/STREAM/segments     what `pg_receivewal` writes. It is outside of the pool, whose `fsync` is slow.
+    <data-dir>/wal/STREAM/socket       where it connects
+
+A receiver has no network. The daemon connects to the server for it, as a node, which no network policy stops. It then
+leaves both connections to two `cat` processes, which outlive it. All three end with the connection.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus import durable
+from consensus.model.app_spec import AppSpec
+from consensus.model.database import WalStream
+from consensus.model.namespace import short
+from consensus.queries.databases import find_data_group, find_stream, list_volume_databases
+from consensus.store import lookups
+from consensus.store.state import State
+from runtime.databases import replay
+from runtime.databases.confirmation import name_standby
+from runtime.databases.helpers import Helpers
+from runtime.databases.positions import locate_segment
+from runtime.databases.server import STREAM_SLOTS
+from runtime.databases.services import ReceiveRequest, TrimRequest
+from runtime.databases.session import describe_first
+from runtime.databases.settings import ROLE
+from runtime.engine.base import ContainerSpec, Mount
+from runtime.engine.errors import EngineError
+from runtime.trees import remove_tree
+from runtime.volumes.mirrors.stamps import measure_age, read_stamp
+from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.pool import btrfs
+from runtime.volumes.pool.pool import PoolUnavailable
+from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
+
+log = structlog.get_logger()
+
+_NOBODY = 65534
+_ABOUT, _SEGMENTS, _SOCKET = "about.json", "segments", "socket"
+_CONNECT_S = 3.0
+_LOG_IN_S = 15.0
+_HAS_BEGUN = b"starting log streaming"
+_RELAY = "exec 3<&0; (cat <&3; kill 0) & (cat <&1 >&3; kill 0) &"
+"""Passes data both ways between its input and its output, in the background, until either ends."""
+
+
+class _Folder(Struct, frozen=True, kw_only=True):
+    """`key` and `epoch` are those of the rounds that the WAL continues. `directory` is as in `DataFacts`."""
+
+    app: str
+    key: str
+    epoch: int
+    directory: str
+    segment_bytes: int
+
+
+class Receivers:
+    """All methods raise VolumeError. `get_state` returns the present state of this node's replica."""
+
+    def __init__(
+        self, node_id: str, root: Path, get_state: Callable[[], State], helpers: Helpers, store: MirrorStore
+    ) -> None:
+        self._node_id = node_id
+        self._root = root
+        self._get_state = get_state
+        self._helpers = helpers
+        self._store = store
+        self._locks: dict[str, trio.Lock] = {}
+        self._stopped_s: dict[str, float] = {}
+        """By stream, since when its receiver is gone for good."""
+        self._replayed: set[Path] = set()
+
+    def _lock(self, stream_id: str) -> trio.Lock:
+        return self._locks.setdefault(stream_id, trio.Lock())
+
+    def _find_own_stream(self, app: str) -> WalStream | None:
+        state = self._get_state()
+        stream = find_stream(state, state.databases[app]) if app in state.databases else None
+        return stream if stream is not None and stream.node_id == self._node_id else None
+
+    def _list_folders(self) -> dict[str, _Folder]:
+        """Return the streams that have WAL here. Blocks."""
+        found = {}
+        for path in self._root.glob(f"*/{_ABOUT}"):
+            try:
+                found[path.parent.name] = msgspec.json.decode(path.read_bytes(), type=_Folder)
+            except FileNotFoundError:
+                continue
+            except msgspec.DecodeError as error:
+                log.warning("wal_folder_unreadable", path=str(path), reason=str(error))
+        return found
+
+    async def receive(self, request: ReceiveRequest) -> None:
+        """Handle RECEIVE."""
+        state, stream = self._get_state(), self._find_own_stream(request.app)
+        if stream is None or stream.id != request.stream or request.task_id not in state.tasks:
+            raise VolumeBusy("it does not know of this stream")
+        database, spec = state.databases[request.app], state.resolve_spec(state.tasks[request.task_id])
+        group = find_data_group(state, database)
+        assert group is not None
+        assert database.data is not None
+        if group.failover is not None:
+            raise VolumeBusy(f"node {group.writer} counts as lost")
+        about = _Folder(
+            app=request.app,
+            key=group.keys[database.data.volume],
+            epoch=stream.epoch,
+            directory=database.data.directory,
+            segment_bytes=request.segment_bytes,
+        )
+        async with self._lock(stream.id):
+            with _translate_errors():
+                await trio.to_thread.run_sync(self._prepare_folder, stream.id, about, request.resumes)
+                await self._connect(request, spec)
+
+    def _prepare_folder(self, stream_id: str, about: _Folder, resumes: bool) -> None:
+        folder = self._root / stream_id
+        # Without its earlier files, a receiver would begin at the end of the WAL.
+        if resumes and not ((folder / _ABOUT).exists() and replay.is_unbroken(folder / _SEGMENTS, about.segment_bytes)):
+            raise VolumeNotHere("it has lost the WAL that it had")
+        self._root.mkdir(mode=0o700, exist_ok=True)
+        for name in (_SEGMENTS, _SOCKET):
+            (folder / name).mkdir(parents=True, exist_ok=True)
+        (folder / _SOCKET).chmod(0o755)
+        os.chown(folder / _SEGMENTS, _NOBODY, _NOBODY)
+        durable.write(folder / _ABOUT, msgspec.json.encode(about))
+        for parent in (self._root, self._root.parent):
+            durable.sync_directory(parent)
+
+    async def _connect(self, request: ReceiveRequest, spec: AppSpec) -> None:
+        folder = self._root / request.stream
+        with trio.socket.socket(socket.AF_UNIX) as listener, trio.socket.socket() as server:
+            with trio.move_on_after(_CONNECT_S) as scope:
+                await server.connect((request.address, request.port))
+            if scope.cancelled_caught:
+                raise VolumeError(f"it does not reach the server at {request.address}")
+            server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            await _listen(listener, folder / _SOCKET)
+            engine_id = await self._helpers.start(_name_helper(request.stream), spec, _describe(request, folder))
+            with trio.move_on_after(_LOG_IN_S):
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(_relay, listener, server)
+                    problem = await self._read_log(engine_id)
+                    nursery.cancel_scope.cancel()
+                if not problem:
+                    return
+                raise VolumeError(problem)
+        raise VolumeError(f"`pg_receivewal` has not logged in within {_LOG_IN_S:g} s")
+
+    async def _read_log(self, engine_id: str) -> str:
+        """Return "" once the receiver has begun, or else its last words."""
+        last: list[bytes] = []
+        async with self._helpers.engine.logs(engine_id, follow=True) as batches:
+            async for lines in batches:
+                if any(_HAS_BEGUN in line.text for line in lines):
+                    return ""
+                last = [*last, *(line.text for line in lines)][-3:]
+        return " ".join(b" ".join(last).decode(errors="replace").split())[:400] or "`pg_receivewal` has ended"
+
+    async def trim(self, request: TrimRequest) -> None:
+        """Handle TRIM."""
+
+        def remove_covered() -> None:
+            if (about := self._list_folders().get(request.stream)) is not None:
+                folder = self._root / request.stream / _SEGMENTS
+                # The receiver goes on from its newest file.
+                for segment, file in [*replay.list_segments(folder).items()][:-1]:
+                    if locate_segment(segment, about.segment_bytes) + about.segment_bytes <= request.position:
+                        (folder / file).unlink()
+
+        async with self._lock(request.stream):
+            with _translate_errors():
+                await trio.to_thread.run_sync(remove_covered)
+
+    async def complete(self, key: str, held: HeldRound, engine_name: str, volume: Path) -> None:
+        """Add the WAL that continues a round to the new copy `engine_name` of that round, in the directory `volume`."""
+        with _translate_errors():
+            folders = await trio.to_thread.run_sync(self._list_folders)
+            folders = {name: about for name, about in folders.items() if (about.key, about.epoch) == (key, held.epoch)}
+            for stream_id in folders:
+                async with self._lock(stream_id):
+                    await self._helpers.remove(_name_helper(stream_id))
+            await trio.to_thread.run_sync(self._require_confirmed, held.volume, folders)
+            # A request that was repeated may arrive after the copy has taken over.
+            if volume in self._replayed or self._get_state().find(lookups.LIVE_COPIES_BY_ENGINE_NAME, engine_name):
+                return
+            for directory, size in sorted({(about.directory, about.segment_bytes) for about in folders.values()}):
+                paths = [self._root / name / _SEGMENTS for name, each in folders.items() if each.directory == directory]
+                await trio.to_thread.run_sync(replay.add_wal, volume, directory, paths, size)
+            if folders:
+                await trio.to_thread.run_sync(btrfs.sync, volume)
+                self._replayed.add(volume)
+
+    def _require_confirmed(self, volume: str, folders: dict[str, _Folder]) -> None:
+        """Raise VolumeNotHere if a failover without an order counts on WAL that is missing."""
+        state = self._get_state()
+        for database in list_volume_databases(state, volume):
+            stream, group = self._find_own_stream(database.app), find_data_group(state, database)
+            if stream is None or group is None or group.failover is None or group.failover.ordered:
+                continue
+            about = folders.get(stream.id)
+            is_whole = about is not None and replay.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
+            if stream.is_confirmed and not is_whole:
+                raise VolumeNotHere(f"node {self._node_id} has lost the last commits of database {short(database.app)}")
+
+    async def clean(self) -> bool:
+        """Stop the receivers of streams that have ended, and delete their WAL once it is of no use.
+
+        The replica must have caught up. Returns whether nothing is left of such streams.
+        """
+        is_done = True
+        with _translate_errors():
+            for stream_id, about in (await trio.to_thread.run_sync(self._list_folders)).items():
+                if (stream := self._find_own_stream(about.app)) is None or stream.id != stream_id:
+                    is_done &= await self._retire(stream_id, about)
+        return is_done
+
+    async def _retire(self, stream_id: str, about: _Folder) -> bool:
+        async with self._lock(stream_id):
+            if stream_id not in self._stopped_s:
+                await self._helpers.remove(_name_helper(stream_id))
+                self._stopped_s[stream_id] = trio.current_time()
+            if self._store.pool.exists:
+                await self._store.open()
+            # Until a later round has come, this WAL has commits that a person's promotion would otherwise lose.
+            held, since_stop_s = self._store.get_round(about.key), trio.current_time() - self._stopped_s[stream_id]
+            if held is not None and held.epoch == about.epoch and measure_age(held.since, read_stamp()) >= since_stop_s:
+                return False
+            await trio.to_thread.run_sync(remove_tree, self._root / stream_id / _SEGMENTS)
+            await trio.to_thread.run_sync(remove_tree, self._root / stream_id)
+        del self._stopped_s[stream_id], self._locks[stream_id]
+        return True
+
+
+def _name_helper(stream_id: str) -> str:
+    return f"wal-{stream_id}"
+
+
+def _describe(request: ReceiveRequest, folder: Path) -> ContainerSpec:
+    options = ("--synchronous", "--no-loop", "--verbose", "--status-interval=1", "--no-password")
+    return ContainerSpec(
+        name="",
+        image="",
+        command=("pg_receivewal",),
+        args=(*options, f"--directory=/{_SEGMENTS}", f"--slot={STREAM_SLOTS}{request.stream}"),
+        env={
+            "PGHOST": f"/{_SOCKET}",
+            "PGPORT": "5432",
+            "PGUSER": ROLE,
+            "PGPASSWORD": request.password,
+            "PGAPPNAME": name_standby(request.stream),
+            "LC_ALL": "C",
+        },
+        mounts=(
+            Mount(kind="bind", source=str(folder / _SEGMENTS), target=f"/{_SEGMENTS}"),
+            Mount(kind="bind", source=str(folder / _SOCKET), target=f"/{_SOCKET}", read_only=True),
+        ),
+        user=f"{_NOBODY}:{_NOBODY}",
+        read_only=True,
+        cap_drop=("ALL",),
+        memory_limit_bytes=256 << 20,
+        pids_limit=32,
+    )
+
+
+async def _listen(listener: trio.socket.SocketType, folder: Path) -> None:
+    # The path of a socket has at most 107 bytes, and that of the data directory may be longer.
+    descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY)
+    try:
+        path = trio.Path(f"/proc/self/fd/{descriptor}/.s.PGSQL.5432")
+        await path.unlink(missing_ok=True)
+        await listener.bind(str(path))
+        await path.chmod(0o777)
+    finally:
+        os.close(descriptor)
+    listener.listen(1)
+
+
+async def _relay(listener: trio.socket.SocketType, server: trio.socket.SocketType) -> None:
+    receiver, _ = await listener.accept()
+    with receiver:
+        for end in (receiver, server):
+            os.set_blocking(end.fileno(), True)
+        start = partial(subprocess.run, stderr=subprocess.DEVNULL, start_new_session=True, cwd="/", check=False)
+        await trio.to_thread.run_sync(partial(start, ["sh", "-c", _RELAY], stdin=receiver, stdout=server))
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except* (OSError, EngineError, PoolUnavailable) as errors:
+        raise VolumeError(describe_first(errors)) from errors

@@ -1,0 +1,75 @@
+"""Adds received WAL to a copy of a data directory, so that its next start replays that. The functions block.
+
+The copy is like a disk after a power cut, and PostgreSQL recovers it as such. Both directories were written by
+containers, so no link in them is followed.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from runtime.databases import settings
+from runtime.databases.positions import SEGMENT_NAME, locate_segment
+from runtime.volumes import browsing
+from runtime.volumes.results import PathMissing
+
+_PAGE_BYTES = 8192
+_HEADER_BYTES = 24
+_PARTIAL = ".partial"
+
+
+def list_segments(folder: Path) -> dict[str, str]:
+    """Return the files that `pg_receivewal` has written by the names of their segments, oldest first."""
+    names = {name.removesuffix(_PARTIAL): name for name in sorted(os.listdir(folder), reverse=True)}
+    return {segment: names[segment] for segment in sorted(names) if SEGMENT_NAME.fullmatch(segment)}
+
+
+def is_unbroken(folder: Path, segment_bytes: int) -> bool:
+    """Return whether the folder has segments, and lacks none between its first and its last one."""
+    starts = [locate_segment(name, segment_bytes) for name in list_segments(folder)]
+    return bool(starts) and starts == list(range(starts[0], starts[-1] + 1, segment_bytes))
+
+
+def add_wal(volume: Path, directory: str, folders: Iterable[Path], segment_bytes: int) -> None:
+    """Add the segments in `folders` to the data `directory` of a volume that no container has mounted.
+
+    Doing that twice does no harm. Raises OSError, PathMissing and PathRefused.
+    """
+    names = browsing.split_path(directory)
+    with browsing.enter(volume, [*names, "pg_wal"]) as wal:
+        for folder in folders:
+            for segment, file in list_segments(folder).items():
+                with browsing.open_file(folder, file) as received, os.fdopen(_open(wal, segment), "r+b") as own:
+                    own.truncate(segment_bytes)
+                    for start in range(0, segment_bytes, _PAGE_BYTES):
+                        page = received.read(_PAGE_BYTES)
+                        if is_newer(page, os.pread(own.fileno(), _PAGE_BYTES, start)):
+                            os.pwrite(own.fileno(), page, start)
+    with browsing.enter(volume, names) as data:
+        with os.fdopen(_open(data, settings.AUTOMATIC), "r+b") as automatic:
+            automatic.seek(0, os.SEEK_END)
+            automatic.write(settings.REPLAY.encode())
+        # With this file the server replays also after a clean shutdown, and then begins a new timeline.
+        os.close(_open(data, "recovery.signal"))
+
+
+def is_newer(received: bytes, own: bytes) -> bool:
+    """Return whether a received page has WAL that the copy's page lacks.
+
+    WAL is only appended, and the rest of a page is zeros. The copy may be ahead of the receiver, by commits that were
+    still waiting. Where it is behind, it has zeros or the old contents of a file that the server has reused.
+    """
+    return any(received[:_HEADER_BYTES]) and not own.startswith(received.rstrip(b"\0"))
+
+
+def _open(folder: int, name: str) -> int:
+    """Open a regular file for reading and writing. A new one belongs to the owner of its directory."""
+    try:
+        return browsing.open_regular(folder, name, name, os.O_RDWR)
+    except PathMissing:
+        descriptor = os.open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600, dir_fd=folder)
+    owner = os.fstat(folder)
+    os.fchown(descriptor, owner.st_uid, owner.st_gid)
+    return descriptor

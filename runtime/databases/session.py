@@ -1,0 +1,113 @@
+"""A session of `psql` in the container of a server. So the daemon needs no network path to it, and no password."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+from runtime.container_access import ExecStream
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
+from runtime.volumes.backups.commands import build_preset_command
+from runtime.volumes.backups.dumps import StderrTail
+
+ANSWER_S = 30.0
+_CONNECT_S = 90.0
+_MARK = "hivemind-answered"
+_END = re.compile(rf"{_MARK} ([0-9]{{1,18}}) (true|false)\n".encode())
+_LONGEST_END_BYTES = 50
+_LONGEST_ANSWER_BYTES = 8 << 20
+
+
+class SessionLost(Exception):
+    """The server has not started, has stopped, or does not answer. The session is of no more use."""
+
+
+class QueryFailed(Exception):
+    """The server has refused a statement, or its answer is not as expected."""
+
+
+def describe_first(error: BaseException) -> str:
+    """Return the text of an error, or of the first one in a group."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return str(error)
+
+
+def quote(text: str) -> str:
+    """Return a string literal of SQL."""
+    return "'" + text.replace("'", "''") + "'"
+
+
+class Session:
+    """Several tasks may share it, and each may be cancelled at any time."""
+
+    def __init__(self, stream: ExecStream) -> None:
+        self._stream = stream
+        self._lock = trio.Lock()
+        self._asked = 0
+        self._send_answer, self._answers = trio.open_memory_channel[tuple[int, bool, bytes]](math.inf)
+        self._problem = ""
+
+    async def ask(self, statement: str, *, timeout_s: float = ANSWER_S) -> bytes:
+        """Run one statement, and return its rows as lines. Raises QueryFailed and SessionLost."""
+        async with self._lock:
+            self._asked += 1
+            ending = f"\\if :ERROR\n\\echo :LAST_ERROR_MESSAGE\n\\endif\n\\echo {_MARK} {self._asked} :ERROR"
+            try:
+                # Half a statement would change the meaning of the next one.
+                with trio.fail_after(ANSWER_S, shield=True):
+                    await self._stream.send(f"{statement};\n{ending}\n".encode())
+                with trio.fail_after(timeout_s):
+                    number = 0
+                    while number != self._asked:
+                        number, has_failed, rows = await self._answers.receive()
+            except trio.TooSlowError:
+                raise SessionLost("the server does not answer") from None
+            except (EngineError, trio.EndOfChannel) as error:
+                raise SessionLost(self._problem or str(error)) from error
+        if has_failed:
+            raise QueryFailed(" ".join(rows.decode(errors="replace").split())[:300])
+        return rows.removesuffix(b"\n")
+
+    async def read_answers(self) -> None:
+        """Run until `psql` ends."""
+        output, stderr = bytearray(), StderrTail()
+        with self._send_answer:
+            try:
+                while (received := await self._stream.receive()) != ("stdout", b""):
+                    if received[0] == "stderr":
+                        stderr.add(received[1])
+                        continue
+                    searched = max(0, len(output) - _LONGEST_END_BYTES)
+                    output += received[1]
+                    while end := _END.search(output, searched):
+                        self._send_answer.send_nowait((int(end[1]), end[2] != b"false", bytes(output[: end.start()])))
+                        output, searched = output[end.end() :], 0
+                        stderr = StderrTail()
+                    if len(output) > _LONGEST_ANSWER_BYTES:
+                        break
+                self._problem = stderr.explain("`psql` has ended")
+            except EngineError as error:
+                self._problem = str(error)
+
+
+@asynccontextmanager
+async def open_session(engine: Engine, engine_id: str) -> AsyncIterator[Session]:
+    """Connect as the image's superuser, once the server is ready. Raises SessionLost, in an exception group."""
+    try:
+        async with (
+            engine.exec_stream(engine_id, build_preset_command("postgres", "session")) as stream,
+            trio.open_nursery() as nursery,
+        ):
+            session = Session(stream)
+            nursery.start_soon(session.read_answers)
+            await session.ask("SELECT 1", timeout_s=_CONNECT_S)
+            yield session
+            nursery.cancel_scope.cancel()
+    except EngineError as error:
+        raise SessionLost(str(error)) from error

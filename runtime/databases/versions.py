@@ -1,0 +1,66 @@
+"""Keeps the image of a database from starting on the data of another major version.
+
+Such a server refuses to start. But since version 18 the official image has a data directory for each version, so that
+it could also begin with an empty one beside the data.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from consensus.model.app_spec import AppSpec
+from consensus.queries.databases import describe_other_major
+from runtime.engine.base import ImageRef
+from runtime.engine.errors import InvalidSpec
+from runtime.volumes import browsing
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import VolumeError
+
+_DEEPEST = 3
+_MOST_FOLDERS = 20
+
+
+def locate_in_volume(spec: AppSpec, path: str) -> tuple[str, str] | None:
+    """Return the volume that has a path of the container, and the path from its root; None if no volume has it."""
+    path = posixpath.normpath(path)
+    places = {posixpath.normpath(each.mount_path): each for each in spec.volumes}
+    others = [posixpath.normpath(each.mount_path) for mounts in (spec.binds, spec.scratch) for each in mounts]
+    above = [each for each in (*places, *others) if f"{path}/".startswith(f"{each.rstrip('/')}/")]
+    if (mount := places.get(place := max(above, key=len, default=""))) is None:
+        return None
+    return mount.name, "/".join(browsing.split_path(f"{mount.sub_path or ''}/{path.removeprefix(place)}"))
+
+
+async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -> None:
+    """Raise InvalidSpec if the image, by its variable PG_MAJOR, has another major version than the spec's data."""
+    major = image.env.get("PG_MAJOR", "")
+    if not major.isdecimal():
+        return
+    own = locate_in_volume(spec, spec.env.get("PGDATA") or image.env.get("PGDATA", "/"))
+    found: dict[tuple[str, str], int] = {}
+    for mount in spec.volumes:
+        if not mount.read_only and (volume := await volumes.existing(mount.name)) is not None:
+            for directory, version in await trio.to_thread.run_sync(list, _find_data(Path(volume.path), [], _DEEPEST)):
+                found[mount.name, directory] = version
+    versions = {found[own]} if own in found else set(found.values())
+    if versions and int(major) not in versions:
+        raise InvalidSpec(describe_other_major(spec, int(major), max(versions)))
+
+
+def _find_data(root: Path, names: list[str], depth: int) -> Iterator[tuple[str, int]]:
+    """Yield the data directories at and below a directory of a volume, with their versions. Blocks."""
+    # A daemon that cannot read the files leaves the refusal to the server.
+    with suppress(OSError, VolumeError):
+        entries = browsing.list_directory(root, "/".join(names)).entries
+        if {"PG_VERSION", "global"} <= {entry.name for entry in entries}:
+            with browsing.open_file(root, "/".join([*names, "PG_VERSION"])) as file:
+                if (version := file.read(16).partition(b".")[0].strip()).isdigit():
+                    yield "/".join(names), int(version)
+        elif depth:
+            for entry in [each for each in entries if each.type == "directory"][:_MOST_FOLDERS]:
+                yield from _find_data(root, [*names, entry.name], depth - 1)
