@@ -58,6 +58,7 @@ from runtime.container_access import (
     LogLine,
     NodeUnreachable,
 )
+from runtime.databases import services as databases
 from runtime.gateway.local import FORMER, NODE_HISTORY
 from runtime.history.sampler import READ_USAGE
 from runtime.history.usage import Usage, UsageQuery, UsageSeries
@@ -77,6 +78,7 @@ from runtime.volumes.host_paths import FIND_PATHS
 from runtime.volumes.mirrors.services import MIRROR_STATUS
 from tests.api.fake_addresses import FakeAddresses
 from tests.api.fake_charts import FakeCharts
+from tests.api.fake_databases import FakeDatabases
 from tests.api.fake_scans import FakeScans
 from tests.api.fake_volumes import FakeVolumes
 
@@ -312,6 +314,9 @@ class FakeNodes:
             MIRROR_STATUS: lambda node, keys: world.volumes.mirror_status(node, keys),
             ADDRESS_STATUS: lambda node, request: world.addresses.read_status(node, request),
             ADDRESS_PROBE: lambda node, request: world.addresses.probe(node, request),
+            databases.STATUS: lambda node, apps: world.databases.read_status(node, apps),
+            databases.RANGES: lambda node, app: world.databases.list_ranges(node, app),
+            databases.RESTORE: lambda node, request: world.databases.restore(node, request),
             images.LIST: lambda node, _: world.images.all(node),
             images.PROGRESS: lambda node, _: world.images.under_way(node),
             images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),
@@ -598,6 +603,7 @@ class World:
         self.containers = FakeContainers()
         self.keys = FakeKeys()
         self.volumes = FakeVolumes()
+        self.databases = FakeDatabases()
         self.images = FakeImages()
         self.exports = FakeExports()
         self.cloud = FakeCloud()
