@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Protocol
 
 import structlog
@@ -271,12 +272,29 @@ class Confirmation:
 
     async def _confirm(self, stream: WalStream) -> None:
         await self._server.settle()
-        while (link := self._deps.find_link(stream.group, stream.epoch, stream.node_id)) is None:  # noqa: ASYNC110
-            await trio.sleep(_QUICK_TICK_S)
-        await link.deliver()
+        await self._deliver_round(stream)
         confirm = ConfirmWalStream(self._app, stream.id)
         while not (await try_command(self._deps.proposer, confirm)).is_answered:  # noqa: ASYNC110
             await trio.sleep(_TICK_S)
+
+    async def _deliver_round(self, stream: WalStream) -> None:
+        """Return when the mirror has a round with all commits up to now."""
+        find_link = partial(self._deps.find_link, stream.group, stream.epoch, stream.node_id)
+        is_delivered = trio.Event()
+
+        async def deliver(link: RoundLink) -> None:
+            await link.deliver()
+            is_delivered.set()
+
+        while not is_delivered.is_set():
+            async with trio.open_nursery() as nursery:
+                if (link := find_link()) is not None:
+                    nursery.start_soon(deliver, link)
+                # A link that has been replaced never delivers.
+                while find_link() is link and not is_delivered.is_set():
+                    with trio.move_on_after(_QUICK_TICK_S):
+                        await is_delivered.wait()
+                nursery.cancel_scope.cancel()
 
     async def _trim(self, stream: WalStream, positions: deque[tuple[float, int]]) -> None:
         """Let the mirror delete the WAL that its copy has, too. `positions` has the times at which they were passed."""
