@@ -42,7 +42,7 @@ STALL_S = 5.0
 NOBODY = f"{PREFIX}nobody"
 """The name of no receiver. Commits that wait for it go on once a real one is named."""
 _START_S = 40.0
-"""How long a receiver may take to begin while no commit waits for it."""
+"""How long a receiver may take to begin, unless commits wait for it that could go on without it."""
 _TICK_S, _QUICK_TICK_S = 1.0, 0.2
 _FRESH_S = 30.0
 """The age up to which a mirror's round shows that it can keep up."""
@@ -242,8 +242,8 @@ class Confirmation:
                 raise _GivenUp("its copy is too far behind")
             if _has_moved(before, seen, farthest) or self._is_awaited(stream):
                 moved_s = trio.current_time()
-            is_stalled = asked_s - moved_s > (STALL_S if seen.standby else _START_S)
-            if is_stalled:
+            is_patient = not seen.standby or (not has_streamed and self._is_last_resort(stream))
+            if asked_s - moved_s > (_START_S if is_patient else STALL_S):
                 raise _GivenUp("its receiver does not answer")
             if receiver is None and started_s < moved_s and not self._is_awaited(stream):
                 started_s = trio.current_time()
@@ -267,8 +267,11 @@ class Confirmation:
 
     def _is_awaited(self, stream: WalStream) -> bool:
         """Whether commits wait for a node that is down in any case. It then stays the one that may take over."""
-        is_down = is_away(self._deps.get_state(), stream.node_id)
-        return is_down and self._waits() and not self._choose_mirror(but=stream.node_id)[0]
+        return is_away(self._deps.get_state(), stream.node_id) and self._is_last_resort(stream)
+
+    def _is_last_resort(self, stream: WalStream) -> bool:
+        """Whether commits would go on waiting without this stream."""
+        return self._waits() and not self._choose_mirror(but=stream.node_id)[0]
 
     async def _confirm(self, stream: WalStream) -> None:
         await self._server.settle()
