@@ -3,6 +3,9 @@
 The drill deploys a small PostgreSQL in a new namespace, and writes numbered rows through all nodes. Then you cut the
 power of its machine, WITH EVERYTHING ELSE THAT RUNS THERE. The drill reports the gap, the lost rows and the database's
 own check, and removes what it has created. It exits with 1 if a promise was broken, and with 2 if it could not finish.
+
+Where the cluster knows `database: postgres`, the app has that line, and no acknowledged row may be lost. With plain
+copies, no more than the reported lag may be lost.
 """
 
 from __future__ import annotations
@@ -40,6 +43,15 @@ class NotYet(Exception):
 
 
 def call_api(method: str, path: str, body: dict[str, Any] | None) -> Any:
+    return _send(method, path, body)["data"]
+
+
+def has_databases() -> bool:
+    """Whether the cluster's version knows `database: postgres`."""
+    return any("/databases/{" in path for path in _send("GET", "/openapi.json", None)["paths"])
+
+
+def _send(method: str, path: str, body: dict[str, Any] | None) -> Any:
     """Send a request by the command line, which has the login, and turns to another node if its own is off."""
     # In a file, because other users of this machine can read arguments.
     with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
@@ -52,13 +64,14 @@ def call_api(method: str, path: str, body: dict[str, Any] | None) -> Any:
             raise Unfinished("the command hivemind is not in PATH") from None
     if done.returncode:
         raise ApiFailed(f"{method} {path}: {done.stderr.strip()}")
-    return json.loads(done.stdout)["data"]
+    return json.loads(done.stdout)
 
 
 class Drill:
     def __init__(self, options: argparse.Namespace) -> None:
         self._options = options
-        self.database = Database(call_api, image=options.image, port=options.port)
+        is_managed = not options.plain_copies and has_databases()
+        self.database = Database(call_api, image=options.image, port=options.port, is_managed=is_managed)
         nodes = call_api("GET", "/nodes?limit=1000", None)["nodes"]
         self._addresses: dict[str, str] = {node["id"]: node["address"] for node in nodes if node["status"] == "ready"}
         if len(self._addresses) < _LEAST_NODES:
@@ -67,14 +80,20 @@ class Drill:
     def run(self) -> list[str]:
         """Go through the drill, and return the promises that were broken."""
         database = self.database
-        say(f"Deploying {self._options.image} with 2 copies in the namespace {database.namespace}.")
+        protection = "2 copies and `database: postgres`" if database.is_managed else "2 copies"
+        say(f"Deploying {self._options.image} with {protection} in the namespace {database.namespace}.")
         database.deploy(copies=2, **({"node": self._options.node} if self._options.node else {}))
         writer = self._wait("the copy and the fence", self._read_protected)["writer"]
         others = [address for node, address in self._addresses.items() if node != writer][:2]
         self._wait(f"the database at {others[0]}:{database.port}", partial(database.create_tables, others[0]))
+        if database.is_managed:
+            say(f"{self._wait('a second machine for commits', self._read_confirmer)} confirms each commit.")
         self._warn(writer)
         with Writers(partial(database.connect, address) for address in (self._addresses[writer], *others)) as writers:
             self._wait("the first rows", lambda: _expect_rows(writers, lambda node: node == writer))
+            if database.is_managed:
+                # The question to the user may have taken long.
+                self._wait("a second machine for commits", self._read_confirmer)
             self._switch(self._options.off, writer, f"Cut the power of {writer} ({self._addresses[writer]}) now.")
             self._wait("rows from another node", partial(self._expect_successor, writers, writer))
         problems = self._report(writers, others[0])
@@ -116,11 +135,12 @@ class Drill:
         say(f"seconds lost           {tally.lost_s:.1f}")
         if failover is None:
             say("reported lag           none: the volume was handed over, as in an orderly shutdown")
-        else:
+        elif not self.database.is_managed:
             most = f"{failover['most_lost_s']:.1f} s if the machine was only cut off"
             say(f"reported lag           {failover['lag_s']:.1f} s, or {most}")
         say(f"the database's check   {'failed' if damage else 'passed'}")
-        return [*tally.list_problems(failover["most_lost_s"] if failover else 0.0), *damage]
+        allowed_s = failover["most_lost_s"] if failover and not self.database.is_managed else 0.0
+        return [*tally.list_problems(allowed_s), *damage]
 
     def _read_protected(self) -> dict[str, Any]:
         replication = self.database.read_replication()
@@ -132,6 +152,11 @@ class Drill:
         if not replication["auto_failover"]:
             raise NotYet(replication["manual_because"])
         return replication
+
+    def _read_confirmer(self) -> str:
+        if (node := self.database.find_confirmer()) is None:
+            raise NotYet("the database's protection is not synchronous")
+        return node
 
     def _expect_successor(self, writers: Writers, writer: str) -> None:
         try:
@@ -175,6 +200,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--off", metavar="COMMAND", help="cuts the power of $NODE at $ADDRESS (default: you do)")
     parser.add_argument("--on", metavar="COMMAND", help="starts that machine again (default: you do)")
     parser.add_argument("--yes", action="store_true", help="run --off without asking")
+    parser.add_argument("--plain-copies", action="store_true", help="leave out `database: postgres`")
     parser.add_argument("--image", default="postgres:17", help="PostgreSQL 14 or newer (default: %(default)s)")
     parser.add_argument("--port", type=int, default=15432, help="published on all nodes (default: %(default)s)")
     parser.add_argument("--timeout", type=float, default=600, help="seconds for each step (default: %(default)s)")

@@ -46,14 +46,19 @@ class Rows:
 
 
 class Database:
-    """The app `db` with the volume `data`, which all nodes publish at `port`. Nothing is created before `deploy`."""
+    """The app `db` with the volume `data`, which all nodes publish at `port`. Nothing is created before `deploy`.
+
+    Attributes:
+        is_managed: the app has `database: postgres`, so that a second machine confirms each commit.
+    """
 
     container_port = 5432
     data_path = "/var/lib/postgresql/data"
     schema = _SCHEMA
     check_query = _CHECK
 
-    def __init__(self, api: Api, *, image: str, port: int) -> None:
+    def __init__(self, api: Api, *, image: str, port: int, is_managed: bool = False) -> None:
+        self.is_managed = is_managed
         self.namespace = f"drill-{secrets.token_hex(4)}"
         self.port = port
         self.password = secrets.token_urlsafe(24)
@@ -67,6 +72,8 @@ class Database:
         self._create("/security/secrets/create", "/security/secrets", {"name": "password", "value": self.password})
         ports = [{"container_port": self.container_port, "host_port": self.port}]
         app = {"name": "db", "image": self._image, "ports": ports, "env_fields": {"NODE": "node"}}
+        if self.is_managed:
+            app["database"] = "postgres"
         volumes = [{"name": "data", "mount_path": self.data_path}]
         self._create("/deploy", "/apps", {**app, "volumes": volumes, **self.describe_container()})
 
@@ -94,6 +101,11 @@ class Database:
     def read_replication(self) -> dict[str, Any]:
         """Return the state of the volume's copies; empty while it has none."""
         return self.call("GET", "/volumes/data")["replication"] or {}
+
+    def find_confirmer(self) -> str | None:
+        """Return the node that confirms the commits of a managed database; None while a fail-over could lose some."""
+        state = self.call("GET", "/databases/db")
+        return state["confirmed_by"] if state["protection"] == "synchronous" else None
 
     def list_kept_copies(self) -> list[dict[str, Any]]:
         copies = self.call("GET", "/kept-copies")["kept_copies"]

@@ -63,7 +63,7 @@ def test_the_drill_reports_a_power_cut_and_removes_only_its_own(site: Site, tmp_
     site.call("POST", "/volumes/create", {"name": "data"})
     os.mkfifo(switch := tmp_path / "switch")
     options = ["--image", POSTGRES_IMAGE, "--node", cluster.node(2).name, "--timeout", str(WAIT_S), "--yes"]
-    options += ["--off", f"echo $NODE > {switch}", "--on", f"echo $ADDRESS > {switch}"]
+    options += ["--off", f"echo $NODE > {switch}", "--on", f"echo $ADDRESS > {switch}", "--plain-copies"]
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     environment = clean_environment() | cluster.login_variables(1) | {"PATH": path}
     # -S: the drill needs no installed package.
