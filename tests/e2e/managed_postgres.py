@@ -47,6 +47,9 @@ class Postgres(Database):
     def read(self) -> dict[str, Any]:
         return self.call("GET", "/databases/db")
 
+    def read_spec(self) -> dict[str, Any]:
+        return self.call("GET", "/apps/db/history")["revisions"][0]["spec"]
+
     def describe(self) -> str:
         return f"{self.read()}; {self.site.describe(self)}"
 

@@ -74,7 +74,7 @@ def test_a_major_upgrade_its_way_back_and_a_plain_database_again(site: Site) -> 
     count = "SELECT current_setting('server_version_num')::int / 10000 || ' ' || count(*) FROM numbers"
 
     with pytest.raises(ApiFailed, match=f"hivemind database upgrade db .*--image {name_image(18)}"):
-        database.call("PUT", "/apps/db", {**database.call("GET", "/apps/db"), "image": name_image(18)})
+        database.call("PUT", "/apps/db", {**database.read_spec(), "image": name_image(18)})
     result = database.upgrade(18)
     assert result["stage"] == "completed", result
     assert database.ask(count) == ["18 1000"]
@@ -85,7 +85,7 @@ def test_a_major_upgrade_its_way_back_and_a_plain_database_again(site: Site) -> 
     wait_until(lambda: database.ask(count) == ["15 1000"], WAIT_S, "the old version")
     database.wait_synchronous()
 
-    spec = database.call("GET", "/apps/db")
+    spec = database.read_spec()
     assert spec.pop("database") == "postgres"
     database.call("PUT", "/apps/db", spec)
     wait_until(lambda: not site.call("GET", "/databases")["databases"], WAIT_S, "the end of the database")

@@ -35,9 +35,12 @@ pytestmark = [
 
 
 @pytest.fixture
-def site(tmp_path):
-    with open_visited_site(tmp_path) as opened:
+def site(tmp_path, request):
+    with open_visited_site(tmp_path, is_managed=getattr(request, "param", "") == "database") as opened:
         yield opened
+
+
+with_both_databases = pytest.mark.parametrize("site", ["copies", "database"], indirect=True)
 
 
 def name_role(site, number):
@@ -148,11 +151,11 @@ def check_override(site, _):
     with ExitStack() as stack:
         for number in set(site.cluster.numbers) - {writer.number}:
             stack.enter_context(site_faults.cut_power(site, number))
-        wait_until(lambda: not site.accepts_logins(writer.number), WAIT_S, "the fence")
+        wait_until(lambda: not site.takes_commits(writer.number), WAIT_S, "the fence")
         assert "hivemind help recovery" in site.cluster.cli(writer.number, "status").stderr
         command = "hivemind admin unfence --data-dir /var/lib/hivemind"
         writer.host.exec(sys.executable, "-m", *command.replace("/var/lib/hivemind", str(writer.data_dir)).split())
-        wait_until(lambda: site.accepts_logins(writer.number), WAIT_S, "the database")
+        wait_until(lambda: site.takes_commits(writer.number), WAIT_S, "the database")
     return "the database has answered without a majority"
 
 
@@ -231,6 +234,7 @@ def test_the_site_outlives_a_stall_and_a_power_cut(site, note):
 
 
 @pytest.mark.soak
+@with_both_databases
 def test_each_fault_of_the_database(site, note):
     for name in os.environ.get("HIVEMIND_SITE_FAULTS", ",".join([*CASES, *["power"] * 9])).split(","):
         run_case(site, name, site.find_node("db"), note)
@@ -244,6 +248,7 @@ def test_stalls_of_each_daemon(site, note):
 
 
 @pytest.mark.soak
+@with_both_databases
 def test_random_histories(site, note):
     rng, until_s = random.Random(int(os.environ.get("HIVEMIND_SITE_SEED", "0"))), time.monotonic() + SECONDS
     while time.monotonic() < until_s:

@@ -13,13 +13,16 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import psutil
 
+from scripts.drill.database import Database
 from scripts.drill.postgres import Connection
+from scripts.drill.writers import Writers
 from tests.e2e.copied_databases import NOT_YET, enter_netns
 from tests.e2e.floating_site import DOMAIN, Client, FloatingSite, fetch, open_floating_site
 from tests.support.program_images import nginx_archive, postgres_archive, redis_archive
@@ -84,11 +87,16 @@ exec httpd -f -p 8000
 
 
 @contextmanager
-def open_visited_site(folder: Path) -> Iterator[VisitedSite]:
-    images = [nginx_archive(), redis_archive(is_older=True), postgres_archive(clients=["psql", "pg_isready"])]
+def open_visited_site(folder: Path, *, is_managed: bool = False) -> Iterator[VisitedSite]:
+    """With `is_managed`, the database has `database: postgres`, and `wait_repaired` finds none of its rows lost."""
+    clients = ["psql", "pg_isready", *["pg_receivewal"] * is_managed]
+    images = [nginx_archive(), redis_archive(is_older=True), postgres_archive(clients=clients)]
+    compose = (
+        _COMPOSE.replace("\n  db:\n", "\n  db:\n    x-hivemind: {database: postgres}\n") if is_managed else _COMPOSE
+    )
     with open_floating_site(folder / "cluster", hosts=3, images=images, options=["--pool-max-size", "2Gi"]) as site:
         (folder / "site").mkdir()
-        files = {"compose.yaml": _COMPOSE, "nginx.conf": _NGINX, "api.sh": _API, "site/photo": _PHOTO}
+        files = {"compose.yaml": compose, "nginx.conf": _NGINX, "api.sh": _API, "site/photo": _PHOTO}
         for name, text in files.items():
             (folder / name).write_text(text)
         site.create_address(site.address4)
@@ -96,7 +104,8 @@ def open_visited_site(folder: Path) -> Iterator[VisitedSite]:
         assert done.returncode == 0, done.stdout + done.stderr
         visited = VisitedSite(site)
         visited.wait_protected()
-        yield visited
+        with visited.keep_ledger() if is_managed else nullcontext():
+            yield visited
 
 
 class VisitedSite:
@@ -110,14 +119,26 @@ class VisitedSite:
         self.hosts = hosts
         self.cluster = hosts.cluster
         self.later: list[Callable[[], None]] = []
+        self._ledger: tuple[Database, Writers] | None = None
+
+    @contextmanager
+    def keep_ledger(self) -> Iterator[None]:
+        """Write numbered rows through the published port of each node."""
+        database = Database(self.hosts.call, image="", port=5432)
+        database.password = _PASSWORD
+        database.create_tables(self.hosts.address)
+        with Writers(partial(database.connect, node.address) for node in self.cluster.nodes) as writers:
+            self._ledger = database, writers
+            yield
 
     def write(self, method: str, path: str, body: dict[str, Any] | None = None) -> None:
         wait_until(lambda: [self.hosts.call(method, path, body)], WAIT_S, f"{method} {path}", errors=NOT_YET)
 
-    def accepts_logins(self, number: int) -> bool:
-        """Return whether the database answers at the published port of a node."""
+    def takes_commits(self, number: int) -> bool:
+        """Return whether the database acknowledges a commit at the published port of a node."""
         try:
-            Connection(self.cluster.node(number).address, 5432, password=_PASSWORD, timeout_s=2).close()
+            with closing(Connection(self.cluster.node(number).address, 5432, password=_PASSWORD, timeout_s=2)) as one:
+                one.query("INSERT INTO visits VALUES (0)")
         except (OSError, *NOT_YET):
             return False
         return True
@@ -134,6 +155,11 @@ class VisitedSite:
         self.wait_protected()
         wait_until(lambda: self.read_status() == "healthy", WAIT_S, lambda: str(self.hosts.call("GET", "/health")))
         assert fetch(self.hosts.address4, 80, "/photo") == _PHOTO
+        if self._ledger is not None:
+            database, writers = self._ledger
+            acknowledged = {ack.number for ack in list(writers.acks)}
+            assert acknowledged
+            assert not acknowledged - database.read_numbers(self.hosts.address)
 
     def read_replication(self) -> dict[str, Any]:
         return self.hosts.call("GET", "/volumes/data?namespace=shop")["replication"] or {}
