@@ -21,8 +21,8 @@ UpgradeStage = Literal["checking", "converting", "checked", "completed", "failed
 
 OLDEST_MAJOR = 14
 _NUMBERED_BY_SERVER = ("postgres", "postgis")
-_MAJOR_FIRST = re.compile(r"([0-9]{1,2})(?:$|[.-]|alpha|beta|rc)")
-_MAJOR_ANYWHERE = re.compile(r"(?:^|[_.-])pg([0-9]{2})(?:$|[_.-])")
+_MAJOR_FIRST = re.compile(r"([0-9]{1,2})(?:\Z|[.-]|alpha|beta|rc)")
+_MAJOR_ANYWHERE = re.compile(r"(?:^|[_.-])pg([0-9]{2})(?:\Z|[_.-])")
 
 
 def guess_major(image: str) -> int | None:

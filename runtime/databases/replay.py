@@ -7,6 +7,7 @@ containers, so no link in them is followed.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -17,13 +18,14 @@ from runtime.volumes.results import PathMissing
 
 _PAGE_BYTES = 8192
 _HEADER_BYTES = 24
-_PARTIAL = ".partial"
+_RECEIVED = re.compile(rf"({SEGMENT_NAME.pattern})(?:\.partial)?")
 
 
 def list_segments(folder: Path) -> dict[str, str]:
     """Return the files that `pg_receivewal` has written by the names of their segments, oldest first."""
-    names = {name.removesuffix(_PARTIAL): name for name in sorted(os.listdir(folder), reverse=True)}
-    return {segment: names[segment] for segment in sorted(names) if SEGMENT_NAME.fullmatch(segment)}
+    # In this order, a whole segment takes the place of a partial one.
+    matches = [_RECEIVED.fullmatch(name) for name in sorted(os.listdir(folder), reverse=True)]
+    return dict(sorted({match[1]: match[0] for match in matches if match}.items()))
 
 
 def is_unbroken(folder: Path, segment_bytes: int) -> bool:
