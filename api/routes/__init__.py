@@ -18,6 +18,7 @@ services.py          services
 volumes.py           volumes; volume_data.py: their data; backup_schedules.py: their scheduled backups
 volume_copies.py     the copies of volumes on other nodes; volume_moves.py: moves while apps run
 volume_files.py      single files of a volume
+databases.py         databases: their protection, restores to a point in time, and major upgrades
 survival.py          what stops if a machine dies
 volume_undo.py       what replacing a volume's data would lose, and the way back
 stored_dumps.py      loads a schedule's dumps in an app

@@ -5,6 +5,7 @@ app.py             apps; image_update.py: the last look at their tags
 backup.py          backup schedules
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools
 container.py       containers, which are the state's tasks
+database.py        databases, with their protection and their archives
 deployment.py      deployments
 job.py             jobs and their runs
 namespace.py       namespaces
