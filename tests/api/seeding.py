@@ -76,6 +76,11 @@ class Seeded:
         await self._propose(commands.ReportTasks("node-1", [], gone))
         return self
 
+    async def add_database(self, name: str = "") -> None:
+        """Add a second app, which is a database, and make it the app of all paths."""
+        self.app = name or f"{self.namespace}-database"
+        await self.world.deploy(self.app, namespace=self.namespace, replicas=1, database="postgres")
+
     async def _make_copies(self) -> None:
         """A kept copy; others that are restored, deleted and lost; and missing data that is reset."""
         namespace, volume = self.namespace, f"{self.namespace}-passing-volume"
@@ -187,6 +192,8 @@ class Seeded:
             "/services/{service_name}": {"prefer": "local"},
             "/backup-schedules": {"name": f"{self.namespace}-new-schedule", **self._backup()},
             "/backup-schedules/{name}": {"name": self.schedule, **self._backup()},
+            "/databases/{app_name}/restore": {"to": "2025-01-01T00:00:00Z"},
+            "/databases/{app_name}/upgrade": {"image": "postgres:18"},
             "/volumes/{volume_name}": {"max_loss": "30s", "size": "2G"},
             "/volumes/{volume_name}/clone": {"name": f"{self.namespace}-clone"},
             "/volumes/{volume_name}/snapshots": {"name": f"{self.namespace}-snapshot"},

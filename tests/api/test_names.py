@@ -69,7 +69,10 @@ def test_the_tables_of_names() -> None:
 async def test_each_route_finds_its_named_row_in_the_requested_namespace(
     world: Any, admin: Client, route: Route
 ) -> None:
-    shop = [await Alike(world, namespace).make() for namespace in BOTH][-1]
+    seeded = [await Alike(world, namespace).make() for namespace in BOTH]
+    for each in seeded if route.path.startswith("/databases") else ():
+        await each.add_database("pg")
+    shop = seeded[-1]
     body = None if route.reads else shop.body(route)
     if body is not None:
         body = {name: value for name, value in body.items() if name != "namespace"}

@@ -58,6 +58,8 @@ async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, 
 @pytest.mark.parametrize("route", SCOPED, ids=lambda route: route.name)
 async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route) -> None:
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
+    for seeded in (ours, theirs) if route.path.startswith("/databases") else ():
+        await seeded.add_database()
     client = await scoped(world, OURS)
     before = world.fsm.state
     status, text = await status_of(client, route, theirs)
@@ -286,7 +288,7 @@ def test_no_read_shows_names_from_outside_the_scope(
         world = World()
         await world.found()
         for namespace in existing:
-            await Seeded(world, namespace).make()
+            await (await Seeded(world, namespace).make()).add_database()
         client = await scoped(world, *((*verb_and_resource, f"namespace/{namespace}") for namespace in sorted(held)))
         outside = [f"{namespace}-" for namespace in {"aa", "bb", "cc"} - held]
         texts = []

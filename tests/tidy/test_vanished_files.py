@@ -36,6 +36,7 @@ EXCEPTIONS = {
     "hivemind/manual/site.py:site": "files of the program",
     "hivemind/own_address.py:_leads_outside": "it hands links to itself, and only asks whether they exist",
     "runtime/addresses/connections.py:_has_socket": "the kernel's tables stay",
+    "runtime/databases/workbench.py:clear": "`remove_tree` accepts a path that is gone",
     "runtime/engine/docker/json_file.py:json_files": "it sorts by names, and readers expect rotation",
     "runtime/engine/process/engine.py:log_files": "readers expect rotation",
     "runtime/logs/kept_logs.py:_convert": "files vanish only when another reader has converted all of them",
