@@ -426,7 +426,7 @@ class Link:
 
     def __init__(self, machine, member, group, node_id, engine_names):
         self.node_id, self.problem, self.delivered = node_id, "", None
-        self.needs_person = False
+        self.epoch, self.needs_person = group.epoch, False
         self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
         self._machine, self._member, self._group, self._engine_names = machine, member, group, engine_names
         self._changed, self._hurry = Signal(), trio.Event()

@@ -53,6 +53,8 @@ ORDERS = ("drain", "move", "promote", "policy", "update")
 
 
 class World:
+    machine_type = Machine
+
     def __init__(self, seed, nursery):
         self.rng = rng = random.Random(seed)
         self.seen = Counter()
@@ -65,9 +67,12 @@ class World:
         feed.accepted(*(c.ReportPool(StoragePoolReport(node_id=name, kind="file")) for name in names))
         policy = VolumePolicy(volume="", copies=rng.choice([2, 2, 3]), max_loss_s=rng.choice([4.0, 60.0, 60.0]))
         feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=policy))
-        feed.accepted(c.DeployApp(spec("db", volumes=[VolumeMount(name, f"/{name}") for name in VOLUMES])))
+        feed.accepted(c.DeployApp(self._make_spec()))
         self.network = network = Network(rng, feed.fsm, self._check_commit)
-        network.machines = self.machines = {name: Machine(name, network, nursery) for name in names}
+        network.machines = self.machines = {name: self.machine_type(name, network, nursery) for name in names}
+
+    def _make_spec(self):
+        return spec("db", volumes=[VolumeMount(name, f"/{name}") for name in VOLUMES])
 
     @property
     def state(self):
@@ -281,12 +286,12 @@ class World:
         self.seen["rows lost"] += len(lost)
 
 
-def simulate(seed, monkeypatch, history=World.run):
+def simulate(seed, monkeypatch, history=World.run, world_type=World):
     """Run one history, and return what has happened in it."""
 
     async def main():
         async with trio.open_nursery() as nursery:
-            world = World(seed, nursery)
+            world = world_type(seed, nursery)
             await world.begin()
             await history(world)
             nursery.cancel_scope.cancel()

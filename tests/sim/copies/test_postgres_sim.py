@@ -1,0 +1,192 @@
+"""The histories of `test_copies_sim` for an app with `database: postgres`, in both modes of `without_copy`.
+
+- Neither a move, nor a failover that no person has ordered, loses an acknowledged commit.
+- Only the server with the volume's present data acknowledges commits.
+- With `wait`, each acknowledged commit is on a second machine.
+- When all faults have ended, commits go on, and a copy confirms them.
+"""
+
+import os
+from collections import Counter
+from itertools import count
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.apply import volume_writer
+from consensus.queries.databases import find_confirmer
+from hivemind.orchestrator.volumes import failover
+from runtime.databases.confirmation import Confirmation
+from tests.sim.copies.postgres import DatabaseMachine
+from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, simulate
+
+
+class DatabaseWorld(World):
+    machine_type = DatabaseMachine
+
+    def __init__(self, seed, nursery):
+        self.without_copy = ("continue", "wait")[seed % 2]
+        self.acknowledged = set()
+        self._has_begun = False
+        super().__init__(seed, nursery)
+
+    def _make_spec(self):
+        return replace(super()._make_spec(), database="postgres", without_copy=self.without_copy)
+
+    @property
+    def confirmer(self):
+        return find_confirmer(self.state, self.state.databases["db"])
+
+    @property
+    def stream(self):
+        return self.state.databases["db"].stream
+
+    async def begin(self):
+        await super().begin()
+        self._has_begun = True
+
+    def _is_well(self):
+        return super()._is_well() and bool(self.confirmer)
+
+    async def _wait_for(self, condition, limit_s=60):
+        with trio.move_on_after(limit_s):
+            await self.network.changed.wait_for(condition)
+
+    # -- histories
+
+    async def run_both_losses(self):
+        """The confirming node fails, and the writer at some step of what follows."""
+        rng, first, writer = self.rng, self.stream, self.group.writer
+        self.network.is_calm = False
+        async with trio.open_nursery() as faults:
+            kind = rng.choice(["power", "power", "cut"])
+            faults.start_soon(self._strike, kind, first.node_id, rng.choice([1, 7, 12]), 0)
+            step = rng.choice(["at once", "ended", "opened", "confirmed", "confirmed"])
+            if step != "at once":
+                await self._wait_for(lambda: self.stream != first)
+            if step in ("opened", "confirmed"):
+                await self._wait_for(lambda: self.stream and (step == "opened" or self.stream.is_confirmed))
+            await trio.sleep(rng.choice([0, 0, 1, 6]) * rng.random())
+            faults.start_soon(self._strike, rng.choice(["power", *LOSSES]), writer, rng.choice([5, 45, 45]), 0)
+        await self._wait_until_well()
+
+    async def run_new_links(self):
+        """A move begins and is cancelled, which replaces the links, while a round is to confirm a stream."""
+        self.network.commit(c.OpenWalStream("db", self.group.writer, self.confirmer))
+        mirror, [server] = self.machines[self.stream.node_id], self.machines[self.group.writer].list_servers()
+        while server.connection is None or server.connection.stream != self.stream.id:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        mirror.set_frozen(True)
+        await trio.sleep(1.3)
+        self.network.commit(c.BeginHandover("data", self.stream.node_id))
+        since_s = self.group.handover.since_s
+        await trio.sleep(0.1)
+        self.network.commit(c.CancelHandover("data", since_s, "cancelled"))
+        await trio.sleep(0.1)
+        mirror.set_frozen(False)
+        await self._wait_until_well()
+
+    async def run_slow_receivers(self):
+        """Each receiver takes longer to start than commits wait for one that has stalled."""
+        for machine in self.machines.values():
+            machine.start_s = 8.0
+        self.network.commit(c.OpenWalStream("db", self.group.writer))
+        await self._wait_until_well()
+
+    # -- checks
+
+    async def _write(self):
+        commits = count(1)
+        while True:
+            await trio.sleep(WRITE_EVERY_S)
+            for machine in self.machines.values():
+                for server in machine.list_servers():
+                    self._acknowledge(machine, server, server.step(next(commits)))
+
+    def _acknowledge(self, machine, server, commits):
+        container = server.container
+        if not (commits and machine.fences[container.pid].is_open and self.excused.isdisjoint(container.writes)):
+            return
+        live = {self._find_data(self.state, name)[1] for name in VOLUMES}
+        assert container.writes == live, f"a former writer answers on {machine.name}"
+        assert server.followed or self.without_copy == "continue" or not self._has_begun, "a commit has not waited"
+        self.acknowledged.update(commits)
+        self.answered_s, self.answered_by = trio.current_time(), machine.name
+        self.seen["confirmed commits" if server.followed else "commits alone"] += len(commits)
+
+    def _check_commit(self, command, before):
+        if not isinstance(command, c.FinishFailover | c.FinishHandover):
+            return
+        machine, name = self._find_data(self.state, "data")
+        lost = self.acknowledged - set(machine.disk[name].wal if machine.disk[name] else ())
+        is_ordered = isinstance(command, c.FinishFailover) and command.ordered
+        assert is_ordered or not lost, f"{type(command).__name__} has lost acknowledged commits"
+        self.acknowledged -= lost
+        if is_ordered and before.volume_groups[command.group].fence != "armed":
+            self.excused.add(self._find_data(before, "data")[1])
+        self.seen["handover" if isinstance(command, c.FinishHandover) else f"failover, ordered: {is_ordered}"] += 1
+
+
+def run_seeds(seeds, monkeypatch, history):
+    return sum((simulate(seed, monkeypatch, history, DatabaseWorld) for seed in seeds), Counter())
+
+
+@pytest.mark.parametrize("history", [DatabaseWorld.run, DatabaseWorld.run_both_losses])
+def test_no_acknowledged_commit_is_lost(monkeypatch, history):
+    seen = run_seeds(range(6), monkeypatch, history)
+    assert seen["failover, ordered: False"]
+    assert seen["confirmed commits"] > seen["commits alone"] > 0
+
+
+@pytest.mark.parametrize("runs", [4, pytest.param(300, marks=pytest.mark.soak)])
+def test_a_confirmed_database_needs_no_person_after_the_loss_of_its_writer(monkeypatch, runs):
+    assert run_seeds(range(runs), monkeypatch, DatabaseWorld.run_loss_of_writer)["failover, ordered: False"] == runs
+
+
+@pytest.mark.parametrize("history", [DatabaseWorld.run_new_links, DatabaseWorld.run_slow_receivers])
+def test_a_stream_is_confirmed_in_the_end(monkeypatch, history):
+    assert not run_seeds(range(4), monkeypatch, history)["failover, ordered: False"]
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(7200)
+@pytest.mark.parametrize("history", [DatabaseWorld.run, DatabaseWorld.run_both_losses])
+def test_thousands_of_histories(monkeypatch, history):
+    first, runs = int(os.environ.get("HIVEMIND_COPIES_SEED", "0")), int(os.environ.get("HIVEMIND_COPIES_RUNS", "2000"))
+    seen = run_seeds(range(first, first + runs), monkeypatch, history)
+    print(f"\n{runs} histories: {dict(sorted(seen.items()))}")
+    assert seen["failover, ordered: False"]
+
+
+def go_alone_before_the_record(monkeypatch):
+    monkeypatch.setattr(Confirmation, "_needs_no_record", lambda self: True)
+
+
+def confirm_without_a_round(monkeypatch):
+    async def deliver(self, stream):
+        await trio.lowlevel.checkpoint()
+
+    monkeypatch.setattr(Confirmation, "_deliver_round", deliver)
+
+
+def promote_any_mirror(monkeypatch):
+    for module in (failover, volume_writer):
+        monkeypatch.setattr(module, "explain_unconfirmed", lambda *_: "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("spoil", "history"),
+    [
+        (go_alone_before_the_record, DatabaseWorld.run_loss_of_writer),
+        (confirm_without_a_round, DatabaseWorld.run_both_losses),
+        (promote_any_mirror, DatabaseWorld.run_both_losses),
+    ],
+)
+def test_the_simulation_finds_a_broken_order_of_steps(spoil, history, monkeypatch):
+    spoil(monkeypatch)
+    with pytest.raises(BaseExceptionGroup) as raised:
+        run_seeds(range(0, 600, 2), monkeypatch, history)
+    assert raised.group_contains(AssertionError, match="has lost acknowledged commits")
