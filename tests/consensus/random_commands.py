@@ -17,6 +17,7 @@ from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrd
 from consensus.model.cluster import CaRotation
 from consensus.model.config_file import ConfigFile
 from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy, copy_id
+from consensus.model.database import DataFacts, ServerImage
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, Move
 from consensus.model.domain_health import DomainReport, Trouble
@@ -158,6 +159,33 @@ def _report_copies(rng: random.Random, state: State) -> c.ReportCopies:
     )
     present, absent = (tuple(name for name in live if rng.random() < 0.5) for _ in range(2))
     return c.ReportCopies(node_id, present, absent, (found,))
+
+
+def database_command(rng: random.Random, state: State) -> c.AnyCommand:
+    """One of the commands about databases, mostly with the present ids of the app `db`."""
+    volume, node_id, source = _some_live(rng, state)
+    line = next((copy.line for copy in state.live_copies.values() if copy.engine_name == source), "")
+    row, major = state.databases.get("db"), rng.choice([15, 17, 18])
+    stream = row.stream.id if row and row.stream else "none"
+    upgrade = row.upgrade.id if row and row.upgrade else "none"
+    image = ServerImage(image=f"postgres:{major}")
+    new = {"app": "db", "node_id": node_id, "engine_name": f"hivemind_pool-{volume}-{rng.getrandbits(48):012x}"}
+    own = spec("db", database=rng.choice(["postgres", "postgres", None]), volumes=[VolumeMount(volume, "/data")])
+    commands: list[c.AnyCommand] = [
+        c.DeployApp(own),
+        c.CreateDeployment("db", Change(spec=own), execute=True),
+        c.ReportDatabase("db", node_id, DataFacts(volume=volume, major=major, line=line, superuser="postgres")),
+        c.ForgetDatabase("db"),
+        c.OpenWalStream("db", node_id, rng.choice(["", *_NODES])),
+        c.ConfirmWalStream("db", stream),
+        c.RestoreDatabase(**new, volume=volume, cause="the restore", image=rng.choice([None, image])),
+        c.BeginMajorUpgrade("db", image, rng.random() < 0.2),
+        c.PassUpgradeCheck("db", upgrade, "fit"),
+        c.AbortMajorUpgrade("db", upgrade, "no room"),
+        c.FinishMajorUpgrade(**new, upgrade=upgrade, source=source, mount_path="/", directory="new", major=major),
+        c.UndoVolume(volume, _some_kept(rng, state)),
+    ]
+    return rng.choice(commands)
 
 
 def _backup(rng: random.Random) -> BackupSpec:
@@ -519,6 +547,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.RenewCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(_COPIES)),
     lambda rng, _: c.ReportReversion(rng.choice(_NODES), "its log is shorter"),
     lambda rng, _: c.RewindSchedules(rng.uniform(1000, 1200)),
+    database_command,
     _load_dump,
     _keep_for_undo,
     lambda rng, state: c.EndDumpLoad(*_some_live(rng, state), is_whole=rng.random() < 0.5),
