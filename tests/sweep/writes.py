@@ -127,6 +127,9 @@ def _apps(scene: Scene) -> dict[str, Any]:
     def of_app(write: Callable[[str], Write], **more: Any) -> Recipe:
         return _after(scene, lambda name: ("POST", "/deploy", _idle_app(name, **more)), lambda name, _: write(name))
 
+    def of_database(body: Any) -> Recipe:
+        return of_app(lambda name: Write(body, [name], status=409), database="postgres")
+
     def change(name: str, **more: Any) -> dict[str, Any]:
         return {"app_name": name, "environment": {"A": "b"}, **more}
 
@@ -165,6 +168,10 @@ def _apps(scene: Scene) -> dict[str, Any]:
         "POST /deploy": [lambda name: Write(app(name)), with_sidecar],
         "PUT /apps/{app_name}": of_app(lambda name: Write(app(name), [name]), replicas=1),
         "DELETE /apps/{app_name}": of_app(lambda name: Write(None, [name])),
+        # The sealed host has no PostgreSQL, so no database has data.
+        "POST /databases/{app_name}/restore": of_database({"to": "2020-01-01T00:00:00Z", "new_name": "restored"}),
+        "POST /databases/{app_name}/upgrade": of_database({"image": IMAGE, "check": True}),
+        "DELETE /databases/{app_name}/upgrade": of_database(None),
         "POST /scale": of_app(lambda name: Write({"name": name, "replicas": 1})),
         "PATCH /domains/{domain}": _after(
             scene,
