@@ -54,7 +54,7 @@ def deploy_project(
     mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
     if project.folders or any(mount["type"] == "bind" for mount in mounts):
         # First see whether the stack can be deployed, and say which services will wait for paths of the nodes.
-        _put(connection, project, prune=prune, dry_run=True)
+        _put(connection, project, prune=prune, dry_run=True, stage="first" if in_stages else None)
     has_folders = project.folders or orders.overwrite or orders.keep
     copied, readers = _update_folders(own, project, orders, dry_run=False) if has_folders else ({}, set())
     answer = _put(connection, project, prune=prune, pull=pull, source=source, stage="first" if in_stages else None)

@@ -37,6 +37,7 @@ from api.views.guard_warnings import warn_of_placement
 from consensus.commands import SetStackCheckpoint
 from consensus.log.features import (
     ANONYMOUS_VOLUMES,
+    DATABASES,
     ENDING_APPS,
     NAMES_PER_NAMESPACE,
     PROJECT_MOUNTS,
@@ -132,7 +133,10 @@ async def deploy(
         *note_volume_differences(call.state, namespace, wanted),
         *note_policies(call.state, namespace, wanted, dry_run=dry_run),
     )
-    wanted = replace(wanted, notes=(*wanted.notes, *on_volumes))
+    # A dry run with a stage is the first step of a deploy.
+    suggests = dry_run and stage is None and call.state.feature_level >= DATABASES
+    suggestions = wanted.suggestions if suggests else ()
+    wanted = replace(wanted, notes=(*wanted.notes, *on_volumes, *suggestions))
     wanted = replace(wanted, jobs={name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()})
     # A rebuilt image of the cluster is a change, although its name is the same.
     wanted = _pin_all(wanted, image_pins.pin_held_images(call.state, wanted.workloads, namespace))

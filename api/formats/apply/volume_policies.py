@@ -5,17 +5,17 @@ A deploy sets only the fields that the file names. So it deletes a copy only if 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted, convert_or_note
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
-from consensus.model.volume_group import PolicyRequest, VolumePolicy
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, PolicyRequest, VolumePolicy
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
-from consensus.queries.volume_groups import find_policy, is_in_pool, list_with_data, make_default_policy
+from consensus.queries.volume_groups import can_have_pool, find_policy, is_in_pool, list_with_data, make_default_policy
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -46,13 +46,16 @@ def describe_policy(policy: VolumePolicy) -> PolicyRequest:
 
 def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool) -> Iterator[Note]:
     """Yield notes on the copies that a deploy deletes, and on those that it keeps although the file has none."""
+    of_databases = _map_database_volumes(state, namespace, wanted)
+    yield from _note_protection(state, namespace, wanted, of_databases)
     for volume, request in _list_existing(state, namespace, wanted):
         place, before = f"volume {short(volume.name)}", find_policy(state, volume.name)
         after = request.apply_to(before)
+        implied = max(make_default_policy(state, volume.name).copies, 2 if volume.name in of_databases else 1)
         if not _has_policy(volume):
             if after.needs_pool and volume.type != "folder":
                 yield Note(place, "gets no copies and no pool: it exists already, and is a snapshot or not local")
-        elif request.copies is None and before.copies > make_default_policy(state, volume.name).copies:
+        elif request.copies is None and before.copies > implied:
             command = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies 1"
             yield Note(place, f"keeps its {before.copies} copies, which the file does not name; `{command}` ends them")
         elif after.copies < before.copies:
@@ -60,6 +63,45 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
         elif dry_run and after.needs_pool and not before.needs_pool and _is_outside(state, volume):
             # The update itself warns of that.
             yield Note(place, "its data moves into the storage pool, which restarts its apps once")
+
+
+def _map_database_volumes(state: State, namespace: str, wanted: Wanted) -> dict[str, str]:
+    """Return the database that writes to each volume, by the volume's key."""
+    homes = map_namespaces(state, "volumes")
+    return {
+        find_or_make_key(homes, namespace, mount.name): app
+        for app, spec in wanted.apps.items()
+        if spec.database is not None
+        for mount in spec.volumes
+        if not (mount.read_only or mount.per_replica)
+    }
+
+
+def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases: Mapping[str, str]) -> Iterator[Note]:
+    """Yield what `consensus.apply.database.protect_volumes` gives the volumes of databases, or why it gives nothing."""
+    tenant = state.find_node_tenant(namespace)
+    nodes = state.nodes.values() if of_databases else ()
+    hosts = sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in nodes)
+    for key, app in of_databases.items():
+        place, existing = f"volume {short(key)}", state.volumes.get(key)
+        volume, request = existing or wanted.volumes.get(short(key)), wanted.volume_policies.get(short(key))
+        if volume is not None and not _has_policy(volume):
+            continue
+        if not hosts:
+            yield Note(place, f"no node can have a storage pool, which database {app} needs for copies and archives")
+        elif request is not None or key in state.volume_policies:
+            if not (request or PolicyRequest()).apply_to(find_policy(state, key)).needs_pool:
+                advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
+                yield Note(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
+        else:
+            before = find_policy(state, key)
+            copies = max(make_default_policy(state, key).copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
+            message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
+            if copies == 1:
+                message += f"; a copy that takes over by itself needs {LEAST_NODES_TO_FENCE} nodes with a pool"
+            if existing is not None and not before.needs_pool and _is_outside(state, existing):
+                message += "; its data moves into the pool, which restarts its apps once"
+            yield Note(place, message)
 
 
 def _has_policy(volume: Volume) -> bool:

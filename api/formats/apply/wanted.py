@@ -78,6 +78,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.
         spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
+        suggestions: what the file could add. Only a dry run tells them, since each deploy would repeat them.
     """
 
     apps: Mapping[str, AppSpec]
@@ -97,6 +98,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     certificates: Mapping[str, PemBundle] = {}
     spared: frozenset[tuple[str, str]] = frozenset()
     notes: tuple[Note, ...]
+    suggestions: tuple[Note, ...] = ()
 
     def set_owner(self, owner: Owner) -> Wanted:
         """Return a copy with the label of `owner` on all apps, jobs and network policies."""

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.compose.aliases import map_aliases
+from api.formats.compose.databases import add_databases, suggest_databases
 from api.formats.compose.image_updates import add_image_updates
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
@@ -57,7 +58,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         if service.deploy.replicas is None and service.scale is None and not valid.is_global:
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
-    by_service = add_image_updates(project, by_service, notes)
+    by_service = add_databases(project, add_image_updates(project, by_service, notes), notes)
     proxies = {name: service for name, service in services.items() if is_traefik(service)}
     contents = {**project.secrets, **project.configs}
     routes = add_routes(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
@@ -83,6 +84,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
             if (ports := [port for each in _list_services(app) for port in unnumbered.get(each, ())])
         },
         notes=tuple(notes),
+        suggestions=tuple(suggest_databases(apps, volumes)),
     )
 
 

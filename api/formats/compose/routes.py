@@ -30,6 +30,8 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
 
     routes: list[HttpRoute | str] | None = None
     image_updates: Any = None
+    database: Any = None
+    without_copy: Any = None
 
 
 class Routed(Struct, frozen=True):

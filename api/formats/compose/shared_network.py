@@ -86,9 +86,14 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
                 notes.append(Note(f"services.{app.name}.depends_on.{each.app}", message, refused=True))
     for name in others:
         notes.append(Note(f"services.{name}", f"runs as a sidecar of {main}, because they share a network"))
+        if members[name].database is not None:
+            message = f"expected a service that is no sidecar: this one shares a network with {main}"
+            notes.append(Note(f"services.{name}.x-hivemind.database", message, refused=True))
     return replace(
         members[owner],
         name=main,
+        database=members[main].database,
+        without_copy=members[main].without_copy,
         labels={name: value for app in members.values() for name, value in app.labels.items()},
         ports=[port for app in members.values() for port in app.ports],
         routes=[replace(route, port=app.port_of(route)) for app in members.values() for route in app.routes],

@@ -1,0 +1,69 @@
+"""`database` and `without_copy` in `x-hivemind` of services, and the services that could have them. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import convert_or_note
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.routes import EXTENSION
+from consensus.model.app_spec import AppSpec
+from consensus.model.database import OLDEST_MAJOR, DatabaseKind, WithoutCopy, guess_major
+from consensus.model.image import repository
+from consensus.model.volume import Volume
+
+_SERVER = re.compile(r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres")
+"""The last part of the repositories that hold a server. Exporters and poolers have longer names."""
+
+
+class _Settings(Struct, frozen=True):
+    database: DatabaseKind | None = None
+    without_copy: WithoutCopy = "continue"
+
+
+def add_databases(project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]) -> dict[str, AppSpec]:
+    """Return `apps`, which are by the names of their services, with the two settings."""
+    result = dict(apps)
+    for name, app in apps.items():
+        own, place = project.services[name].get(EXTENSION), f"services.{name}.{EXTENSION}"
+        if isinstance(own, dict) and (given := convert_or_note(own, _Settings, place, notes)) is not None:
+            result[name] = replace(app, database=given.database, without_copy=given.without_copy)
+    return result
+
+
+def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[Note]:
+    """Yield a note for each PostgreSQL server that lacks `database`, and would be accepted with it."""
+    for name, app in apps.items():
+        is_single = not app.is_global and app.most_replicas <= 1
+        # A volume that the file does not declare is external, or that of a mount without a name.
+        has_data = any(
+            not mount.read_only and (mount.name not in volumes or volumes[mount.name].type == "local")
+            for mount in app.volumes
+        )
+        if app.database is None and is_single and has_data and _runs_server(app):
+            yield Note(
+                f"services.{name}",
+                f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine, and its"
+                " backups go back to any second: see `hivemind help postgres`",
+            )
+
+
+def _runs_server(app: AppSpec) -> bool:
+    major = guess_major(app.image)
+    if not _SERVER.fullmatch(repository(app.image).rpartition("/")[2]) or (major is not None and major < OLDEST_MAJOR):
+        return False
+    words = [word for part in (app.entrypoint, app.command, app.args) for word in _list_words(part)]
+    if words and posixpath.basename(words[0]) == "docker-entrypoint.sh":
+        del words[0]
+    # The official entrypoint takes options for those of the server.
+    return not words or words[0].startswith("-") or posixpath.basename(words[0]) == "postgres"
+
+
+def _list_words(command: str | list[str] | None) -> list[str]:
+    return command.split() if isinstance(command, str) else list(command or ())

@@ -1,0 +1,131 @@
+"""`database` in compose files: its fields, its suggestion, and what a deploy says about its volumes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
+from consensus import commands
+from consensus.model.database import DataFacts
+from tests.api.conftest import Client
+from tests.api.copied_volumes import CopyWorld
+from tests.api.test_routes_stacks import put
+
+LINE = {"x-hivemind": {"database": "postgres"}}
+
+
+def describe(volume: Any = None, **keys: Any) -> dict[str, Any]:
+    mount = {"type": "volume", "source": "data", "target": "/var/lib/postgresql/data"}
+    return {"services": {"db": {"image": "postgres:17", "volumes": [mount], **keys}}, "volumes": {"data": volume or {}}}
+
+
+def translate(document: dict[str, Any]) -> Any:
+    return translate_project(msgspec.convert(document, ComposeProject), "shop")
+
+
+async def start(nodes: int = 3) -> tuple[CopyWorld, Client]:
+    world = await CopyWorld().start(nodes)
+    return world, Client(world, await world.login())
+
+
+async def warn(admin: Client, document: dict[str, Any], **options: Any) -> str:
+    status, answer = await put(admin, document, **options)
+    assert status < 300, answer
+    return "\n".join(answer["warnings"])
+
+
+def test_the_line_sets_the_fields() -> None:
+    wanted = translate(describe(**{"x-hivemind": {"database": "postgres", "without_copy": "wait"}}))
+    assert (wanted.apps["db"].database, wanted.apps["db"].without_copy) == ("postgres", "wait")
+    assert not wanted.notes
+    assert not wanted.suggestions
+
+
+@pytest.mark.parametrize(
+    ("own", "field"),
+    [
+        ({"database": "mysql"}, "x-hivemind.database"),
+        ({"database": True}, "x-hivemind.database"),
+        ({"database": "postgres", "without_copy": "block"}, "x-hivemind.without_copy"),
+        ({"without_copy": "wait"}, "without_copy"),
+    ],
+)
+def test_a_mistake_is_refused_by_the_name_of_the_field(own: dict[str, Any], field: str) -> None:
+    (refusal,) = translate(describe(**{"x-hivemind": own})).refusals
+    assert field in str(refusal)
+
+
+def test_a_database_that_shares_a_network_must_be_the_main_container() -> None:
+    document = describe(**LINE, network_mode="service:vpn")
+    document["services"]["vpn"] = {"image": "vpn"}
+    assert translate(document).apps["db"].database == "postgres"
+    document = describe(**LINE)
+    document["services"]["exporter"] = {"image": "exporter", "network_mode": "service:db"}
+    assert "services.db.x-hivemind.database: expected a service that is no" in str(translate(document).refusals[0])
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_suggested"),
+    [
+        ({}, True),
+        ({"image": "postgres"}, True),
+        ({"image": "postgis/postgis:16-3.4"}, True),
+        ({"image": "pgvector/pgvector:pg17"}, True),
+        ({"image": "timescale/timescaledb:latest-pg16"}, True),
+        ({"command": ["-c", "work_mem=8MB"]}, True),
+        ({"command": ["postgres", "-c", "work_mem=8MB"]}, True),
+        ({"image": "postgres:13-alpine"}, False),
+        ({"image": "prometheuscommunity/postgres-exporter"}, False),
+        ({"image": "dpage/pgadmin4"}, False),
+        ({"image": "postgrest/postgrest"}, False),
+        ({"command": ["pg_dump", "-h", "other"]}, False),
+        ({"entrypoint": ["sh", "-c"], "command": ["psql"]}, False),
+        ({"volumes": []}, False),
+        ({"deploy": {"replicas": 2}}, False),
+    ],
+)
+def test_the_line_is_suggested_for_servers(keys: dict[str, Any], is_suggested: bool) -> None:
+    assert bool(translate(describe(**keys)).suggestions) == is_suggested
+
+
+async def test_only_a_diff_suggests_the_line() -> None:
+    _, admin = await start()
+    assert "x-hivemind: {database: postgres}" in await warn(admin, describe(), dry_run=True)
+    assert "database" not in await warn(admin, describe(), dry_run=True, stage="first")
+    assert "database" not in await warn(admin, describe())
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+async def test_the_copies_are_announced_once(has_data: bool) -> None:
+    world, admin = await start()
+    if has_data:
+        await world.fill("shop/data")
+    for options in ({"dry_run": True}, {}):
+        said = await warn(admin, describe(**LINE), **options)
+        assert "volume data: gets the storage pool and 2 copies, as db is a database" in said
+        assert ("restarts its apps once" in said) == has_data
+    assert [(each.copies, each.pooled) for each in world.fsm.state.volume_policies.values()] == [(2, True)]
+    assert "volume data" not in await warn(admin, describe(**LINE))
+    assert "keeps its 2 copies" in await warn(admin, describe(), dry_run=True)
+
+
+async def test_a_volume_without_a_copy_or_a_pool_is_named() -> None:
+    _, admin = await start(2)
+    assert "needs 3 nodes with a pool" in await warn(admin, describe(**LINE), dry_run=True)
+    assert "without the storage pool" in await warn(admin, describe({"x-hivemind": {"max_loss": "30s"}}, **LINE))
+
+
+async def test_a_diff_refuses_a_newer_major_version() -> None:
+    world, admin = await start()
+    await world.fill("shop/data")
+    await warn(admin, describe(**LINE))
+    ((app, _),), (copy,) = world.fsm.state.apps.items(), world.fsm.state.live_copies.values()
+    data = DataFacts(volume="shop/data", major=17, line=copy.line, superuser="postgres")
+    await world.do(commands.ReportDatabase(app=app, node_id="node-1", data=data))
+    status, answer = await put(admin, describe(**LINE, image="postgres:18"), dry_run=True)
+    assert status == 409
+    assert "hivemind database upgrade db -n shop --image postgres:18" in str(answer)
