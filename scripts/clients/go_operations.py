@@ -13,7 +13,7 @@ from scripts.clients.catalog import ClientType, Member, client_types, is_spelled
 from scripts.clients.docs import go_method_comment
 from scripts.clients.go_types import HEADER, go_type
 from scripts.clients.names import FILES, GO, name_of
-from scripts.clients.operations import Operation, go_operations
+from scripts.clients.operations import TAKES_HOURS, Operation, go_operations
 from scripts.clients.structs import is_nullable
 
 _METHODS = {"GET": "get", "POST": "post", "PUT": "put", "PATCH": "patch", "DELETE": "remove"}
@@ -75,7 +75,8 @@ def _method(operation: Operation, types: Mapping[str, ClientType]) -> str:
         answer, call = f"*Page[{item}]", f'list[{item}](ctx, c, {path}, "{route.listing.key}", query)'
     else:
         item = f"types.{name_of(route.answer, GO)}"
-        answer, call = f"*{item}", f"one[{item}](ctx, c, {_METHODS[route.method]}, {path}, {body})"
+        context = "withoutTimeLimit(ctx)" if route.name in TAKES_HOURS else "ctx"
+        answer, call = f"*{item}", f"one[{item}]({context}, c, {_METHODS[route.method]}, {path}, {body})"
     head = _head(operation.name, types_of, answer)
     return f"{go_method_comment(operation)}{head} {{\n{statements}\treturn {call}\n}}\n"
 

@@ -24,6 +24,9 @@ BY_HAND: Mapping[str, str] = {
 }
 """And those that answer a stream, text, or a Struct that no client has as a type."""
 
+TAKES_HOURS = frozenset({"POST /databases/{app_name}/restore"})
+"""The operations whose methods wait for the answer beyond the client's time limit."""
+
 
 _Signature = Callable[[Route[Any], str, tuple[str, ...]], str]
 

@@ -13,7 +13,7 @@ from api.resources.route import Route
 from scripts.clients.docs import python_method_docstring
 from scripts.clients.models import HEADER, model_names
 from scripts.clients.names import GROUPS, PYTHON, SPECS, go_name, name_of
-from scripts.clients.operations import COMMON, Operation, python_operations, singular
+from scripts.clients.operations import COMMON, TAKES_HOURS, Operation, python_operations, singular
 from scripts.clients.structs import alternatives, is_nullable, is_text
 
 _IMPORTS = (
@@ -128,7 +128,8 @@ def _method(operation: Operation, models: frozenset[str]) -> str:
     if operation.fields and len(path) + len(arguments) > _LONG:
         statement, arguments = f"        body = {arguments}\n", "body"
     answer = f"models.{name_of(route.answer, PYTHON)}"
-    request = f"await self.{route.method.lower()}({', '.join(filter(None, (path, arguments)))})"
+    method = "post_and_wait" if route.name in TAKES_HOURS else route.method.lower()
+    request = f"await self.{method}({', '.join(filter(None, (path, arguments)))})"
     return _definition(operation, _head(operation, texts, catch_all), answer, f"typed({request}, {answer})", statement)
 
 

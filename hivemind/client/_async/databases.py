@@ -42,7 +42,7 @@ class AsyncDatabaseMethods(AsyncOperations):
         ready.
         """
         body = given({"to": to, "replace": replace, "new_name": new_name, "schedule": schedule, "dry_run": dry_run})
-        return typed(await self.post(f"/databases/{path_part(name)}/restore", body), models.DatabaseRestore)
+        return typed(await self.post_and_wait(f"/databases/{path_part(name)}/restore", body), models.DatabaseRestore)
 
     async def upgrade_database(self, name: str, image: str, *, check: bool | None = None) -> models.DatabaseUpgrade:
         """Convert a database for a later major version, and give its app that image. The answer comes at once.

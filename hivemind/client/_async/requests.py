@@ -99,6 +99,10 @@ class AsyncRequests(ABC):
     async def post(self, path: str, body: Any = None) -> Any:
         return (await self.request("POST", path, body=body)).data
 
+    async def post_and_wait(self, path: str, body: Any = None) -> Any:
+        """Post a request that may take hours, whatever the client's time limit is."""
+        return (await self.request("POST", path, body=body, timeout_s=7 * 86400.0)).data
+
     async def put(self, path: str, body: Any = None) -> Any:
         return (await self.request("PUT", path, body=body)).data
 

@@ -100,6 +100,10 @@ class SyncRequests(ABC):
     def post(self, path: str, body: Any = None) -> Any:
         return (self.request("POST", path, body=body)).data
 
+    def post_and_wait(self, path: str, body: Any = None) -> Any:
+        """Post a request that may take hours, whatever the client's time limit is."""
+        return (self.request("POST", path, body=body, timeout_s=7 * 86400.0)).data
+
     def put(self, path: str, body: Any = None) -> Any:
         return (self.request("PUT", path, body=body)).data
 

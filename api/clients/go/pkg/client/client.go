@@ -176,11 +176,21 @@ func (c *Client) ask(ctx context.Context, method, path string, query url.Values,
 	}
 }
 
+type unlimited struct{}
+
+// withoutTimeLimit marks a request that may take hours. Only the caller's context ends it.
+func withoutTimeLimit(ctx context.Context) context.Context {
+	return context.WithValue(ctx, unlimited{}, true)
+}
+
 func (c *Client) once(
 	ctx context.Context, server, method, path string, query url.Values, content []byte, key string,
 ) ([]byte, *http.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
+	if ctx.Value(unlimited{}) == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+	}
 	request, err := c.request(ctx, server, method, path, query, content)
 	if err != nil {
 		return nil, nil, err

@@ -28,7 +28,7 @@ func (c *Client) RestoreDatabase(
 	ctx context.Context, name string, database *types.DatabaseRestore,
 ) (*types.DatabaseRestore, error) {
 	body := without(database, "backup", "message", "name", "namespace", "restored_to", "volume")
-	return one[types.DatabaseRestore](ctx, c, post, "/databases/"+part(name)+"/restore", body)
+	return one[types.DatabaseRestore](withoutTimeLimit(ctx), c, post, "/databases/"+part(name)+"/restore", body)
 }
 
 // UpgradeDatabase converts a database for a later major version, and give its app that image. The answer comes at once.
