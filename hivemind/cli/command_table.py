@@ -49,6 +49,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "pipeline": "commands.apps.pipeline:pipeline",
         "service": "commands.network.service:service",
         "volume": "commands.volumes.volume:volume",
+        "database": "commands.volumes.database:database",
         "secret": "commands.config.secret:secret",
         "config-file": "commands.config.config_file:config_file",
         "domain": "commands.network.domain:domain",

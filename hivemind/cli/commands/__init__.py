@@ -11,7 +11,7 @@ images/        commands for images and registries
 monitoring/    commands that show status, logs, events and alerts
 network/       commands for services, domains, certificates and the overlay
 stacks/        commands for compose projects and Kubernetes manifests
-volumes/       commands for volumes and their backups
+volumes/       commands for volumes, their backups and databases
 api_call.py    ``hivemind api``: requests to any path of the API
 completion.py  ``hivemind completion bash|zsh|fish``
 """

@@ -18,7 +18,7 @@ from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair, parse
 _PLAIN = (
     "name", "image", "resolve_image", "mode", "replicas", "service", "node_affinity", "service_affinity",
     "priority_class", "spread", "rebalance", "reschedule_after", "keep_lost", "stop_signal", "stop_grace_period",
-    "drain_timeout",
+    "drain_timeout", "database", "without_copy",
 )  # fmt: skip
 
 
@@ -47,6 +47,10 @@ def deploy_body(
     """
     body = dict(base or {}) if file is None else _read_app_file(file)
     apply_options(body, options, _PLAIN)
+    if options["database"] == "off":
+        del body["database"]
+        if options["without_copy"] is None:
+            body.pop("without_copy", None)
     merge(body, "resources", pick_given(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
     target = make_health_target(options["health_command"], options["health_http"], options["health_tcp"])
     if options["no_health_check"]:

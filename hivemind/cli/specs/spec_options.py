@@ -103,6 +103,16 @@ _OPTIONS = (
         help="Do not replace replicas on a lost node, so that none runs twice.",
     ),
     click.option(
+        "--database",
+        type=click.Choice(["postgres", "off"]),
+        help="Have a copy confirm each commit, and archive the WAL: see `hivemind help postgres`.",
+    ),
+    click.option(
+        "--without-copy",
+        type=click.Choice(["continue", "wait"]),
+        help="What a database does while no copy can confirm its commits (default: continue).",
+    ),
+    click.option(
         "--toleration", multiple=True, metavar="KEY[=VALUE][:EFFECT]", help="Tolerate a taint of nodes (repeatable)."
     ),
     click.option("--stop-signal", help="Signal to stop a replica (default: the image's, else SIGTERM)."),

@@ -34,6 +34,9 @@ def clear(body: dict[str, Any], names: Sequence[str], kind: type[Struct], *, fil
             raise click.UsageError(f"--unset: expected a field of the spec ({', '.join(sorted(known))}), got {name!r}")
         if not dot:
             body.pop(field, None)
+            if field == "database":
+                # It is refused without that field.
+                body.pop("without_copy", None)
         elif remaining := {other: value for other, value in get_mapping(body, field).items() if other != key}:
             body[field] = remaining
         else:

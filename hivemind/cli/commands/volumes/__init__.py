@@ -1,7 +1,8 @@
-"""Commands for volumes and their backups.
+"""Commands for volumes, their backups and databases.
 
 backup_schedule.py  ``hivemind volume backup-schedule …``
 copies.py           ``hivemind volume update`` and ``volume promote``
+database.py         ``hivemind database …``
 files.py            volume backups as files
 losses.py           says what a command is about to lose, and asks at a terminal
 kept_copies.py      ``hivemind volume kept …``

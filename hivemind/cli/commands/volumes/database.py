@@ -1,0 +1,299 @@
+"""``hivemind database …``."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, confirm, may_ask
+from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.connection.own_namespace import change_own
+from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.templates.rows import Row
+from hivemind.cli.templates.verbs import add_list
+from hivemind.client import ApiError
+from hivemind.client.address import path_part
+from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.readable import format_size
+from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.terminal.table import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+    from hivemind.client._async.requests import AsyncRequests
+
+_COLUMNS = {
+    "NAME": "name",
+    "VERSION": "version",
+    "PROTECTION": "protection",
+    "NODE": "node_id",
+    "CONFIRMED BY": "confirmed_by",
+    "LAG": "lag",
+    "ARCHIVE": "archive",
+}
+_START_S = 900.0
+"""How long the commands wait for a server to start. That of a copy or a restore may have WAL to replay."""
+_STAGES = {
+    "checking": "checking that the new version accepts the schemas and the settings",
+    "converting": "stopped; converting the data",
+}
+
+
+@click.group()
+def database() -> None:
+    """Manage PostgreSQL databases: see `hivemind help postgres`."""
+
+
+def _format_row(row: Row) -> Row:
+    lag = None if row["lag_bytes"] is None else format_size(row["lag_bytes"])
+    return {**row, "lag": lag, "archive": list(dict.fromkeys(each["state"] for each in row["archives"]))}
+
+
+add_list(database, "/databases", "databases", _COLUMNS, "List the databases.", row=_format_row)
+
+
+@database.command()
+@click.argument("name")
+@details_options
+def info(session: Session, name: str) -> None:
+    """Show the protection of a database, its archives, and the times that can be restored."""
+
+    async def read(client: AsyncRequests) -> Row:
+        row: Row = await client.get(f"/databases/{path_part(name)}")
+        found: Row = {"ranges": [], "problems": []}
+        if row["archives"]:
+            try:
+                path, params = f"/databases/{path_part(name)}/restore-ranges", {"namespace": row["namespace"]}
+                # A node may have to list the whole target for them.
+                found = (await client.request("GET", path, params=params, timeout_s=_START_S)).data
+            except ApiError as error:
+                # The rest matters most while the database's node is away.
+                found["problems"] = [error.message]
+        return {**row, "ranges": found["ranges"], "problems": found["problems"]}
+
+    row = session.ask(read)
+    if session.output != "table":
+        show(session.output, row)
+        return
+    problems = row.pop("problems")
+    row["ranges"] = [
+        {
+            "from": _format_second(each["first"]),
+            "to": _format_second(each["last"]),
+            "schedule": each["schedule"],
+            "data": "present" if each["is_present"] else "earlier",
+        }
+        for each in row["ranges"]
+    ]
+    if row["volume"] is not None and not row["archives"]:
+        row["archives"] = f"none: volume {row['volume']} has no backup schedule of its files"
+    show(session.output, row)
+    for problem in problems:
+        warn(f"some times that can be restored may be missing: {escape_controls(problem)}")
+
+
+def _format_second(text: str) -> str:
+    """Return a time of the API as --to takes it."""
+    return f"{datetime.fromisoformat(text).astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -> datetime:
+    """Return the time in UTC. One without a zone is in that of this machine."""
+    try:
+        return datetime.fromisoformat(text.strip().replace(" UTC", "Z")).astimezone(UTC)
+    except (ValueError, OverflowError, OSError):
+        example = '"2026-03-01 14:02" or 2026-03-01T13:02:30Z'
+        raise click.BadParameter(f"expected a time such as {example}, got {text!r:.80}") from None
+
+
+def _find_own(session: Session, name: str) -> tuple[Session, Row]:
+    """Return a database that the user means to change, and a session for its namespace."""
+    path = f"/databases/{path_part(name)}"
+    row = session.ask(lambda client: change_own(client, path, lambda: client.get(path)))
+    return replace(session, namespace=row["namespace"]), row
+
+
+def _fetch_app(session: Session, name: str) -> Row:
+    app: Row = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
+    return app
+
+
+def _wait_for_server(session: Session, name: str) -> None:
+    from hivemind.deploying.waits.app_progress import wait_for_replicas
+
+    wait_for_replicas(session, name, _START_S)
+
+
+def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
+    """Wait for the app `before` to run with its other data, print `answer`, and name what its file now lacks."""
+    after = _fetch_app(session, before["name"])
+    lines = [] if after["image"] == before["image"] else [f"image: {after['image']}"]
+    paths = {(mount["name"], mount["mount_path"]) for mount in before["volumes"]}
+    lines += [
+        f"volumes: {mount['name']}:{mount['mount_path']}"
+        for mount in after["volumes"]
+        if (mount["name"], mount["mount_path"]) not in paths
+    ]
+    try:
+        _wait_for_server(session, before["name"])
+        show(session.output, answer)
+    finally:
+        # The app has changed even if it does not start.
+        if lines:
+            print_remark(f"If a file describes {before['name']}, change these lines in it before the next deploy:")
+            click.echo("\n".join(f"  {escape_controls(line)}" for line in lines), err=True)
+
+
+@database.command()
+@click.argument("name")
+@click.option(
+    "--to",
+    required=True,
+    callback=_parse_time,
+    metavar="TIME",
+    help='Time to go back to, such as "2026-03-01 14:02"; local time unless it ends in Z or an offset.',
+)
+@click.option("--replace", "replaces", is_flag=True, help="Give the data to the live database, which restarts.")
+@click.option("--name", "new_name", help="Name of the new app and its volume (default: NAME-restored).")
+@click.option("--schedule", help="Backup schedule whose target is read (default: any that has the time).")
+@click.option("--dry-run", is_flag=True, help="Only check that the time can be restored.")
+@add_yes_option
+@pass_session
+def restore(
+    session: Session,
+    name: str,
+    to: datetime,
+    replaces: bool,
+    new_name: str | None,
+    schedule: str | None,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Restore a database to a point in time.
+
+    By default, a new app without a network gets the data, and the live database is not touched. `database undo` takes
+    --replace back.
+    """
+    if replaces and new_name is not None:
+        raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
+    session, row = _find_own(session, name)
+    path = f"/databases/{path_part(row['name'])}/restore"
+    body = {"to": to.isoformat(), "replace": replaces, "new_name": new_name, "schedule": schedule}
+    print_remark(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
+    if dry_run or replaces:
+        plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
+        if dry_run:
+            show(session.output, plan)
+            return
+        print_remark(escape_controls(plan["message"]))
+        confirm("Replace the data?", yes=yes)
+    before = _fetch_app(session, row["name"]) if replaces else None
+    answer = session.ask(lambda client: copy_data(client, path, body))
+    if before is not None:
+        _finish_replacement(session, before, answer)
+    else:
+        _wait_for_server(session, answer["name"])
+        show(session.output, answer)
+
+
+@database.command()
+@click.argument("name")
+@click.option("--image", help="Image of the later major version, such as postgres:18.")
+@click.option("--check", is_flag=True, help="Only check the schemas and the settings. The app keeps running.")
+@click.option("--cancel", is_flag=True, help="End the upgrade that goes on. The data stays as it was.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the upgrade to finish.")
+@add_yes_option
+@pass_session
+def upgrade(session: Session, name: str, image: str | None, check: bool, cancel: bool, detach: bool, yes: bool) -> None:
+    """Convert a database for a later major version.
+
+    A check comes first. The app is then stopped while its data is dumped and loaded. `database undo` goes back.
+    """
+    if cancel and (image is not None or check):
+        raise click.UsageError("--cancel: expected neither --image nor --check with it")
+    if not cancel and image is None:
+        raise click.UsageError("--image is required, such as --image postgres:18")
+    session, row = _find_own(session, name)
+    name, path = row["name"], f"/databases/{path_part(row['name'])}/upgrade"
+    if cancel:
+        show(session.output, session.ask(lambda client: client.delete(path)))
+        return
+    if not check and may_ask(yes=yes):
+        confirm(f"After a check, {name} is stopped until its data is converted for {image}. Upgrade it?", yes=yes)
+    before = _fetch_app(session, name)
+    begun = session.ask(lambda client: client.post(path, {"image": image, "check": check}))
+    begun, argument = print_warnings(session.output, begun), session.qualify(name)
+    if detach:
+        show(session.output, begun)
+        print_remark(f"`hivemind database info {argument}` shows the progress.")
+        if not check:
+            print_remark(
+                f"If a file describes {name}, give it the image and the mount path that"
+                f" `hivemind app export {argument}` shows after the upgrade."
+            )
+        return
+    with explain_interrupt(
+        f"The upgrade goes on: `hivemind database info {argument}` shows it, and"
+        f" `hivemind database upgrade {argument} --cancel` ends it"
+    ):
+        result = session.run(lambda client: _follow_upgrade(client, name, begun["id"]))
+    answer = {"name": name, "namespace": row["namespace"], **result}
+    if session.output == "table":
+        answer = {key: answer[key] for key in ("name", "image", "stage", "message")}
+    if result["stage"] == "failed":
+        if session.output != "table":
+            show(session.output, answer)
+        what = "check" if check else "upgrade"
+        click.echo(f"hivemind: the {what} of {name} has failed: {escape_controls(result['message'])}", err=True)
+        raise SystemExit(Exit.GENERAL)
+    if check:
+        show(session.output, answer)
+    else:
+        _finish_replacement(session, before, answer)
+
+
+async def _follow_upgrade(client: Client, name: str, upgrade_id: str) -> Row:
+    """Print each stage of an upgrade, and return the upgrade at its end. Raises click.ClickException."""
+    from hivemind.deploying.waits.polling import look_until
+
+    seen: Row = {}
+
+    async def look() -> bool:
+        nonlocal seen
+        found = (await client.get(f"/databases/{path_part(name)}"))["upgrade"]
+        if found is None or found["id"] != upgrade_id:
+            if seen:
+                raise click.ClickException(f"another upgrade of {name} has begun, so the result of this one is gone")
+            return False  # This node has not applied its beginning yet.
+        if found["stage"] != seen.get("stage") and found["stage"] in _STAGES:
+            print_remark(f"{name}: {_STAGES[found['stage']]}")
+        seen = found
+        return found["finished_at"] is not None
+
+    await look_until(look)
+    return seen
+
+
+@database.command()
+@click.argument("name")
+@add_yes_option
+@pass_session
+def undo(session: Session, name: str, yes: bool) -> None:
+    """Take back the last upgrade, or `restore --replace`.
+
+    The database restarts with the data and the image that it had before. Its present data is kept in turn, so a second
+    undo returns to it.
+    """
+    session, row = _find_own(session, name)
+    if (volume := row["volume"]) is None:
+        raise click.ClickException(f"database {row['name']!r} has not run yet, so there is nothing to undo")
+
+    async def send(client: AsyncRequests) -> Any:
+        preview = await announce_loss(client, volume, "Go back to it?", yes=yes, by="undo")
+        return await client.post(f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
+
+    before = _fetch_app(session, row["name"])
+    _finish_replacement(session, before, session.ask(send))

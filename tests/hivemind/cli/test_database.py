@@ -1,0 +1,137 @@
+"""``hivemind database``, and the flags that make an app one. tests/e2e/test_postgres_manual.py has real servers."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+from click.testing import CliRunner, Result
+
+from hivemind.cli.commands.apps import update
+from hivemind.cli.commands.volumes import database
+from hivemind.cli.main import cli
+from hivemind.client import Client, SyncClient, plain
+
+
+class Server:
+    """Answers all requests. An upgrade ends at once, in `stage`."""
+
+    def __init__(self) -> None:
+        self.app: dict[str, Any] = {"name": "db", "image": "pg:17", "volumes": [{"name": "data", "mount_path": "/a/b"}]}
+        self.stage = "completed"
+        self.posts: list[tuple[Any, float]] = []
+
+    def answer(self, method: str, path: str, body: Any, timeout_s: float) -> Any:
+        if method == "POST":
+            self.posts.append((body, timeout_s))
+            if path.endswith("/upgrade") and self.stage == "completed":
+                self.app = {**self.app, "image": "pg:18", "volumes": [{"name": "data", "mount_path": "/a"}]}
+            restored = {"volume": "data", "restored_to": "", "schedule": "nightly", "backup": "base"}
+            return {"name": "db", "namespace": "default", "id": "1", "message": "The answer", **restored}
+        if path.startswith("/api/apps"):
+            return self.app
+        upgrade = {"id": "1", "image": "pg:18", "stage": self.stage, "message": "The result", "finished_at": "now"}
+        return {"name": "db", "namespace": "default", "volume": "data", "upgrade": upgrade}
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Server:
+    made = Server()
+
+    def send(
+        client: object, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], s: float
+    ) -> plain._Answer:
+        data = made.answer(method, urlsplit(url).path, json.loads(content or "null"), s)
+        return plain._Answer(200, {}, json.dumps({"success": True, "data": data}).encode())
+
+    async def send_async(*arguments: Any) -> plain._Answer:
+        return send(*arguments)
+
+    monkeypatch.setattr(plain.PlainClient, "_send", send_async)
+    monkeypatch.setattr(Client, "_send", send_async)
+    monkeypatch.setattr(SyncClient, "_send", send)
+    monkeypatch.setattr(database, "_wait_for_server", lambda session, name: None)
+    return made
+
+
+@pytest.fixture
+def east_of_utc() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def run(command: str) -> Result:
+    return CliRunner().invoke(cli, ["--server", "http://127.0.0.1:9", *shlex.split(command)])
+
+
+@pytest.mark.usefixtures("east_of_utc")
+@pytest.mark.parametrize("text", ["2026-03-01 14:02", "2026-03-01T13:02:00Z", "2026-03-01 13:02:00 UTC"])
+def test_a_restore_names_its_time_in_utc_and_may_take_days(server: Server, text: str) -> None:
+    done = run(f"database restore db --to '{text}' --replace")
+    assert done.exit_code == 0, done.output
+    assert "2026-03-01 13:02:00 UTC" in done.stderr
+    assert [(body["to"], body.get("dry_run")) for body, _ in server.posts] == [
+        ("2026-03-01T13:02:00+00:00", dry_run) for dry_run in (True, None)
+    ]
+    assert min(limit_s for _, limit_s in server.posts) > 86400
+
+
+def test_the_python_client_waits_for_a_restore(server: Server) -> None:
+    with SyncClient("http://127.0.0.1:9") as client:
+        assert client.restore_database("db", "2026-03-01T13:02:00Z").backup == "base"
+    assert server.posts[0][1] > 86400
+
+
+@pytest.mark.parametrize(
+    ("command", "named"),
+    [
+        ("restore db --to yesterday", "--to"),
+        ("restore db --to 2026-03-01 --replace --name other", "--name"),
+        ("upgrade db", "--image"),
+        ("upgrade db --cancel --check", "--cancel"),
+    ],
+)
+def test_a_mistake_names_its_flag(server: Server, command: str, named: str) -> None:
+    done = run(f"database {command}")
+    assert (done.exit_code, server.posts) == (2, [])
+    assert named in done.stderr
+
+
+def test_an_upgrade_ends_with_the_lines_to_change(server: Server) -> None:
+    done = run("database upgrade db --image pg:18")
+    assert done.exit_code == 0, done.output
+    assert done.output.endswith("before the next deploy:\n  image: pg:18\n  volumes: data:/a\n")
+
+
+def test_a_failed_upgrade_exits_with_its_reason(server: Server) -> None:
+    server.stage = "failed"
+    done = run("database upgrade db --image pg:18")
+    assert (done.exit_code, done.stderr) == (1, "hivemind: the upgrade of db has failed: The result\n")
+
+
+@pytest.mark.parametrize(
+    ("flags", "fields"),
+    [
+        ("--without-copy continue", {"database": "postgres", "without_copy": "continue"}),
+        ("--database off", {}),
+        ("--unset database", {}),
+    ],
+)
+def test_an_update_changes_the_fields(monkeypatch: pytest.MonkeyPatch, flags: str, fields: dict[str, str]) -> None:
+    bodies: list[Any] = []
+
+    async def read_spec(client: object, name: str) -> dict[str, Any]:
+        return {"name": "db", "image": "pg:17", "database": "postgres", "without_copy": "wait"}
+
+    monkeypatch.setattr(Client, "app_spec", read_spec)
+    monkeypatch.setattr(update, "roll_out", lambda session, body, *_: bodies.append(body))
+    done = run(f"app update db {flags}")
+    assert bodies == [{"name": "db", "image": "pg:17", **fields}], done.output
