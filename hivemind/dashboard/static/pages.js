@@ -19,7 +19,7 @@ import { Settings } from "./pages/settings.js";
 import { Stacks } from "./pages/stacks.js";
 import { Tenants } from "./pages/tenants.js";
 import { Users } from "./pages/users.js";
-import { Backups, Kept, Volumes } from "./pages/volumes.js";
+import { Backups, Databases, Kept, Volumes } from "./pages/volumes.js";
 
 /**
  * @typedef {object} Entry
@@ -42,6 +42,7 @@ export const SECTIONS = [
       { path: "domains", name: "Domains", icon: "domains", needs: "GET /domains", page: Domains },
       { path: "certificates", name: "Certificates", icon: "", needs: "GET /certificates", page: Certificates, under: "domains" },
       { path: "volumes", name: "Volumes", icon: "volumes", needs: "GET /volumes", page: Volumes },
+      { path: "databases", name: "Databases", icon: "", needs: "GET /databases", page: Databases, under: "volumes" },
       { path: "backups", name: "Backups", icon: "", needs: "GET /backup-schedules", page: Backups, under: "volumes" },
       { path: "kept-copies", name: "Kept copies", icon: "", needs: "GET /kept-copies", page: Kept, under: "volumes" },
       { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },

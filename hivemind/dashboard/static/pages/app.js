@@ -11,6 +11,7 @@ import { Field } from "../parts/form.js";
 import { Page, Waiting } from "../parts/page.js";
 import { StackNote, findStack } from "../parts/stack-note.js";
 import { Problem, Status } from "../parts/state.js";
+import { AppDatabase } from "./app/database.js";
 import { AppLogs } from "./app/logs.js";
 import { AppOverview } from "./app/overview.js";
 import { AppRequests } from "./app/requests.js";
@@ -20,6 +21,7 @@ import { AppTerminal } from "./app/terminal.js";
 
 const TABS = [
   { path: "", name: "Replicas", needs: "GET /apps/{app_name}", show: AppOverview, command: "info" },
+  { path: "database", name: "Database", needs: "GET /databases/{app_name}", show: AppDatabase, command: "" },
   { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs", show: AppLogs, command: "" },
   { path: "requests", name: "Requests", needs: "GET /apps/{app_name}/requests", show: AppRequests, command: "" },
   { path: "terminal", name: "Terminal", needs: "WS /containers/{container_id}/exec", show: AppTerminal, command: "" },
@@ -34,7 +36,7 @@ export function App({ path: [name, open = ""] }) {
   const up = /** @type {[string, string][]} */ ([["Apps", "apps"]]);
   if (!app) return html`<${Waiting} title=${name} up=${up} error=${error} />${error && html`<${JobOfName} name=${name} namespace=${namespace} />`}`;
   const tab = TABS.find((one) => one.path === open) ?? TABS[0];
-  const tabs = TABS.filter((one) => may(one.needs, namespace) && (one.path !== "requests" || app.routes?.length)).map((one) => ({
+  const tabs = TABS.filter((one) => may(one.needs, namespace) && (one.path !== "requests" || app.routes?.length) && (one.path !== "database" || app.database)).map((one) => ({
     name: one.name,
     href: to("apps", name, one.path, namespace),
     here: one === tab,

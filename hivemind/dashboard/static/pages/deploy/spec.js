@@ -67,6 +67,8 @@ export const APP = {
       return mode === "off" ? null : { mode, ...(interval && { interval }) };
     },
   },
+  database: text("database", "--database"),
+  withoutCopy: text("without_copy", "--without-copy"),
   args: words("args"),
 };
 
