@@ -62,6 +62,7 @@ ELSEWHERE = {
     "extending": "tests/hivemind/manual/test_generated.py",
     "image-scanning": "tests/integration/test_image_scans.py",
     "lost-data": "tests/integration/test_lost_data.py",
+    "postgres": "tests/e2e/test_postgres_manual.py",
     "previews": "tests/integration/test_previews.py",
     "single-sign-on": "tests/dashboard/test_single_sign_on.py",
     "second-factor": "tests/integration/test_second_factor.py",

@@ -99,6 +99,7 @@ def all_flags(command: click.Command) -> Iterator[str]:
 def test_flags_in_the_text() -> None:
     scripts = "".join(path.read_text() for path in (ROOT / "scripts").iterdir() if path.is_file())
     scripts += (ROOT / "hivemind/installation/install.sh").read_text()
+    scripts += (ROOT / "scripts/drill/__main__.py").read_text()
     known = {*all_flags(cli), "--help", *re.findall(r"--[a-z-]+", scripts)}
     wrong = [
         f"{page.name}:{line}: {code}"
