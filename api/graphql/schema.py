@@ -30,6 +30,7 @@ from api.routes.apps import APP
 from api.routes.backup_schedules import BACKUP_SCHEDULE
 from api.routes.config_files import CONFIG_FILE, ContentAnswer, content_of
 from api.routes.containers import CONTAINER, StatsAnswer
+from api.routes.databases import DATABASE
 from api.routes.deployments import DEPLOYMENT
 from api.routes.jobs import JOB, RUN
 from api.routes.nodes import NODE
@@ -182,6 +183,8 @@ class _Builder:
             }
         if noun is BACKUP_SCHEDULE:
             return {"volume": self._one(VOLUME, lambda state, key: [state.backup_schedules[key].spec.volume])}
+        if noun is DATABASE:
+            return {"volume": self._one(VOLUME, _volume_of_database)}
         if noun is JOB:
             return {"runs": self._many(RUN, lambda state, key: [run.id for run in state.list_runs(key)[::-1]])}
         if noun is RUN:
@@ -316,6 +319,11 @@ def _service_of_task(state: State, key: str) -> list[str]:
 
 def _apps_of_service(state: State, key: str) -> list[str]:
     return sorted(state.apps_by_service.get(key, ()))
+
+
+def _volume_of_database(state: State, key: str) -> list[str]:
+    data = state.databases[key].data
+    return [] if data is None else [data.volume]
 
 
 def _backup_schedules_of_volume(state: State, name: str) -> list[str]:

@@ -99,6 +99,16 @@ async def test_ranges_come_with_the_problems_of_other_targets(world: CopyWorld, 
     assert shown["problems"] == ["schedule offsite: no route"]
 
 
+async def test_graphql_leads_to_the_volume_once_it_is_known(world: CopyWorld, admin: Client) -> None:
+    await world.deploy("new", replicas=1, database="postgres")
+    world.databases.statuses["db"] = ServerStatus(commits="waiting")
+    _, body, _ = await admin.request("POST", "/graphql", {"query": "{ databases { protection volume { name } } }"})
+    assert body["data"]["databases"] == [
+        {"protection": "waiting", "volume": {"name": "data"}},
+        {"protection": "unknown", "volume": None},
+    ]
+
+
 # -- restores
 
 
