@@ -138,6 +138,12 @@ def test_expiry_takes_no_time_from_a_kept_base(past, data):
     assert not after.list_expired(HISTORY)
 
 
+def test_commits_that_only_a_lost_writer_has_archived_are_not_restored():
+    past = Past([("commit", 1), ("back_up", 0), ("commit", 4), ("send", 7), ("fail_over", 2)])
+    chain = make_catalog(past.contents, past.numbers).find_chain(HISTORY, 5)
+    assert past.restore(chain, 5) == [1, 2, 3, 4]
+
+
 def test_what_expires():
     earlier, foreign = History("abcdef", "9999999999", "1"), History("000000", HISTORY.line, HISTORY.system)
     gone = [Chunk(HISTORY, 1, 0, 4), Base(HISTORY, 1, 0, 1, 1000, 1), Chunk(earlier, 1, 0, 9)]
