@@ -13,15 +13,14 @@ from consensus.model.database import Database, WalStream
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_data_group, find_stream, list_volume_databases
-from consensus.queries.volume_groups import can_have_pool, make_default_policy
+from consensus.queries.databases import find_data_group, find_stream, list_volume_databases, may_commit_alone
+from consensus.queries.volume_groups import count_pool_hosts, make_default_policy
 
 
 def protect_volumes(draft: Draft, spec: AppSpec) -> None:
     """Give the volumes of a database that have no policy the pool, and a copy if that could take over by itself."""
     state = draft.state
-    tenant = state.find_node_tenant(spec.namespace)
-    hosts = sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
+    hosts = count_pool_hosts(state, spec.namespace)
     for mount in spec.volumes if hosts else ():
         volume = state.volumes.get(mount.name)
         is_data = volume is not None and volume.type == "local" and not (mount.read_only or volume.snapshot)
@@ -95,6 +94,8 @@ def confirm_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
     stream = None if database is None else find_stream(draft.state, database)
     if database is None or stream is None or stream.id != command.stream:
         return conflict("the stream has ended meanwhile")
+    if any(may_commit_alone(draft.state, database, task) for task in draft.state.list_app_tasks(database.app)):
+        return conflict("a replica without `database` may commit without the stream")
     draft.put(replace(database, stream=replace(stream, is_confirmed=True)))
     alert.resolve_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
     return Done()

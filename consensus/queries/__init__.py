@@ -1,6 +1,7 @@
 """Questions about a State that the API, the leader and the nodes must answer alike. All are pure.
 
 addresses.py        which addresses may float, and which nodes may hold them
+alerts.py           the commands that make the stored alerts equal the observed problems
 awaited_ports.py    the ports on which a replica must listen before it gets requests
 certificates.py     which certificate serves a domain
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the

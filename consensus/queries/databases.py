@@ -10,6 +10,7 @@ from consensus.model.database import Database, DataFacts, ServerImage, WalStream
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import in_command, short
+from consensus.model.task import Task
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group, list_group_tasks
@@ -35,6 +36,14 @@ def find_confirmer(state: State, database: Database) -> str:
     if stream is None or group is None or not stream.is_confirmed:
         return ""
     return stream.node_id if Mirror(stream.node_id, current=True) in group.mirrors else ""
+
+
+def may_commit_alone(state: State, database: Database, task: Task) -> bool:
+    """Return whether a task of the database's app may run its server without `database`, as during a rollout."""
+    if database.data is None or task.run or task.status.state.terminal:
+        return False
+    is_at_data = task.node_id == state.volumes[database.data.volume].node_id
+    return is_at_data and state.specs[task.app, task.revision].database is None
 
 
 def list_volume_databases(state: State, volume: str) -> list[Database]:

@@ -111,6 +111,12 @@ def can_have_pool(state: State, node_id: str) -> bool:
     return report is not None and not report.problem
 
 
+def count_pool_hosts(state: State, namespace: str) -> int:
+    """Return how many of the nodes for a namespace can have a storage pool."""
+    tenant = state.find_node_tenant(namespace)
+    return sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
+
+
 def belongs_in_pool(state: State, volume: str) -> bool:
     """Return whether new data of the volume goes to the pool, on a node that can have one."""
     if find_policy(state, volume).needs_pool:

@@ -9,9 +9,9 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import in_command, short
+from consensus.queries.alerts import Problem, match_alerts
 from consensus.queries.certificates import CertificateChoice, list_used_keys
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alerts
 
 UPLOADED_S = 14 * 86_400.0
 """How long before their end uploaded certificates raise an alert, if they live long enough."""

@@ -11,8 +11,8 @@ from api.interfaces.cloud_instance import Instance
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, Joining, MachinePhase, MachineStage
+from consensus.queries.alerts import Problem, match_alerts
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alerts
 
 PATIENCE_S = 30.0
 """A user who waits for the machine gets the error as the answer, and the machine is forgotten at once."""

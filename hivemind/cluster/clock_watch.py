@@ -14,10 +14,10 @@ from consensus.clock import SETTLED_S, Clock, Reading
 from consensus.log.features import COMPARED_AGES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.quantity import duration_text
+from consensus.queries.alerts import Problem, match_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.node.time_service import is_synchronised
 from runtime.peers.channel import PeerChannel
 from runtime.peers.errors import PeerError

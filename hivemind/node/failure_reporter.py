@@ -13,11 +13,11 @@ from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.part_alerts import SAFE_MODE, list_failing_parts, name_subject
+from consensus.queries.alerts import Problem, match_alert
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.backoff import Backoff
 from runtime.supervision.failures import Failure, Failures
 

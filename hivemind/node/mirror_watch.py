@@ -12,13 +12,13 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import live_id
 from consensus.model.namespace import short
 from consensus.model.volume_group import Mirror, VolumeGroup
+from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import merge_policies
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.volumes.mirrors.node import NodeMirrors
 from runtime.volumes.mirrors.sender import Link
 

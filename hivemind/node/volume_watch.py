@@ -16,12 +16,12 @@ from consensus.model.copy_record import is_pooled, live_id
 from consensus.model.namespace import in_command, short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.engine.errors import EngineError
 from runtime.node.disks import Disk
 from runtime.supervision.containment import collect

@@ -51,7 +51,6 @@ failure_alerts.py   alerts about apps, rollouts and nodes that fail
 job_alerts.py       alerts about scheduled jobs whose runs fail
 image_alerts.py     alerts about new vulnerabilities of running images
 address_watch.py    alerts and events about the holders of floating addresses; it has a loop of its own
-alerts.py           creates an alert
 
 The loop that runs them:
 loop.py             starts a term when this node becomes leader; leading.py waits for that

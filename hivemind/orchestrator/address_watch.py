@@ -15,11 +15,11 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus, name_nodes
 from consensus.queries.addresses import list_candidates
+from consensus.queries.alerts import Problem, match_alert, resolve_alerts
 from consensus.replica.attempts import try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.addresses.listeners import AddressChanges

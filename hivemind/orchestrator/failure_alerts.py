@@ -17,6 +17,7 @@ from consensus.model.namespace import in_command
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.part_alerts import list_failing_parts, name_subject
 from consensus.model.task import Health, Task, TaskState
+from consensus.queries.alerts import Problem, match_alert, match_alerts
 from consensus.queries.copy_records import is_away, list_full_volumes
 from consensus.queries.domain_health import describe_trouble, list_lasting_troubles, list_likely_causes
 from consensus.queries.drain import omit_waiting_successors
@@ -24,7 +25,6 @@ from consensus.queries.volume_groups import list_unwatched_copies
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator import job_alerts
-from hivemind.orchestrator.alerts import Problem, match_alert, match_alerts
 from runtime.supervision.containment import collect
 
 _OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND, AlertKind.SITE_FAILING)

@@ -11,9 +11,9 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.image_scan import scan_key
+from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.image_policy import describe_findings, filter_findings, list_images, list_policies
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alert
 from runtime.supervision.containment import contained
 
 _KIND = AlertKind.VULNERABLE_IMAGE

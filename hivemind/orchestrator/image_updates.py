@@ -17,6 +17,7 @@ from consensus.model.image import pinned
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.model.namespace import in_command
 from consensus.model.quantity import duration_s
+from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.image_policy import list_policies
 from consensus.queries.image_updates import list_due_images, list_new_images, list_watched
 from consensus.replica.attempts import try_command
@@ -25,7 +26,6 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.orchestrator.agenda import Agenda
-from hivemind.orchestrator.alerts import Problem, match_alert
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.container_access import GatewayError

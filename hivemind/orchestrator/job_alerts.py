@@ -10,8 +10,8 @@ from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.task import Task, TaskState
+from consensus.queries.alerts import Problem, match_alert, resolve_alerts
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
 
 _KIND = AlertKind.JOB_FAILED
 _RESOURCE = "job/"

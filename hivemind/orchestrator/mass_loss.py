@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node, NodeStatus
+from consensus.queries.alerts import raise_alert
 from consensus.queries.volume_groups import find_mass_loss
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import raise_alert
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState
 from hivemind.orchestrator.observer import Evidence

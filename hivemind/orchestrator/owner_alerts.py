@@ -10,6 +10,7 @@ import trio
 
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.ownership import OWNED_TABLES, DelegateKind
+from consensus.queries.alerts import Problem, match_alerts
 from consensus.queries.delegates import find_delegate, list_delegates
 from consensus.queries.owners import explain_stop, name_subject
 from consensus.queries.provider_users import find_lapse_s
@@ -17,7 +18,6 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alerts
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 

@@ -96,6 +96,8 @@ class Archiver:
         self._segment_bytes = server.facts.segment_bytes
         self._deps = deps
         self._run: _Run | None = None
+        self._catalog: Catalog | None = None
+        """What the target should have. It outlasts failures, during which objects may go."""
         self._wanted = trio.Event()
         self._flushed = trio.Event()
         self._new_bases: list[tuple[Moment, Moment, int]] = []
@@ -159,7 +161,7 @@ class Archiver:
     async def _step(self, is_wanted: bool) -> None:
         run = self._run
         if run is None or self._new_bases or trio.current_time() - run.listed_s > _LIST_AGAIN_S:
-            run = await self._list(run)
+            run = await self._list()
         now = await self._server.read_moment()
         is_due = now.transactions != run.quiet and trio.current_time() - run.sent_s >= PERIOD_S
         if is_wanted or is_due or now.flushed - run.position >= 2 * MOST_CHUNK_BYTES:
@@ -172,7 +174,7 @@ class Archiver:
         if not run.has_base:
             await self._deps.order_base()
 
-    async def _list(self, before: _Run | None) -> _Run:
+    async def _list(self) -> _Run:
         """Find out where the target ends, record new base backups, and delete the WAL of those that have expired."""
         # First of all, so that no WAL goes while the target is away.
         kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
@@ -187,7 +189,8 @@ class Archiver:
             await archive.write(base, msgspec.json.encode(self._deps.base_facts))
             del self._new_bases[0]
         run = _Run(archive, history, await archive.read_catalog(), timelines)
-        gap = await trio.to_thread.run_sync(self._find_position, run, kept_from, before)
+        gap = await trio.to_thread.run_sync(self._find_position, run, kept_from)
+        self._catalog = run.catalog
         if run.position > (await self._server.read_moment()).flushed:
             await self._deps.renew_line()
             raise VolumeError("the data went back to an earlier state, and begins a new archive")
@@ -197,7 +200,7 @@ class Archiver:
             await self._remove_expired(run)
         return run
 
-    def _find_position(self, run: _Run, kept_from: int, before: _Run | None) -> str:
+    def _find_position(self, run: _Run, kept_from: int) -> str:
         """Set `position` and `has_base`. Returns a sentence about a new gap; "" if there is none."""
         ends, limit, archived = run.catalog.map_ends(run.history), math.inf, None
         for timeline in reversed(run.timelines):
@@ -217,8 +220,10 @@ class Archiver:
         since = f" after {format_utc(last_ms / 1000)}" if last_ms else ""
         if archived is not None and archived < kept_from:
             return f"the server no longer had WAL that the target lacks, so some times{since} cannot be restored"
-        known: list[Entry] = [] if before is None else before.catalog.list_entries(run.history)
-        if any(entry not in run.catalog for entry in known):
+        known: list[Entry] = [] if self._catalog is None else self._catalog.list_entries(run.history)
+        # A new archiver knows no earlier listing, but sees WAL that no base leads to any more.
+        is_cut = self._catalog is None and last_ms > 0 and not run.has_base
+        if is_cut or any(entry not in run.catalog for entry in known):
             return "WAL was deleted from the target, so some times cannot be restored"
         return ""
 

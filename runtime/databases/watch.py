@@ -12,13 +12,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.commands import ForgetDatabase, RaiseAlert, RenewCopy, ReportDatabase, ResolveAlert, TriggerBackup
-from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.commands import ForgetDatabase, RenewCopy, ReportDatabase, TriggerBackup
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.database import DataFacts, WalStream
 from consensus.model.namespace import in_command, short
 from consensus.model.task import Task
+from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_confirmer, list_archiving_schedules
 from consensus.queries.owners import explain_stop
@@ -329,17 +330,6 @@ class ServerWatch:
 
     async def _match_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
         """Raise the database's alert of a kind, or resolve it if `message` is empty."""
-        known = self._deps.fsm.state.alerts.get(kind.id_of(self._app))
-        if known is not None and not message:
-            await try_command(self._deps.proposer, ResolveAlert(known.id))
-        elif message and (known is None or known.message != message):
-            alert = Alert(
-                id=kind.id_of(self._app),
-                severity=severity,
-                resource=f"app/{self._app}",
-                message=message,
-                created_at_s=clock.now_s(),
-                kind=kind,
-                subject=self._app,
-            )
-            await try_command(self._deps.proposer, RaiseAlert(alert))
+        problem = Problem(severity, f"app/{self._app}", message) if message else None
+        for command in list(match_alert(self._deps.fsm.state, kind, self._app, problem, clock.now_s())):
+            await try_command(self._deps.proposer, command)

@@ -16,7 +16,7 @@ MATCHING = frozenset({"match", "fullmatch", "search", "findall", "finditer"})
 _CHOOSES_ADVICE = "chooses a hint for people by the words of engines and programs; nothing else depends on it"
 EXCEPTIONS = {
     "consensus/model/older_messages.py": "the sentences of older nodes",
-    "hivemind/orchestrator/alerts.py": "compares an alert with the text that it would have now, whatever the wording",
+    "consensus/queries/alerts.py": "compares an alert with the text that it would have now, whatever the wording",
     "hivemind/deploying/waits/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,

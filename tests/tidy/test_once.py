@@ -32,10 +32,10 @@ MECHANISMS = {
             "hivemind/orchestrator/term.py": "a round ends at the first missing answer, with a timeout of its own",
         },
     ),
-    "alerts are made equal to problems by the functions of hivemind/orchestrator/alerts.py": (
+    "alerts are made equal to problems by the functions of consensus/queries/alerts.py": (
         r"(?<!class )\b(RaiseAlert|raise_alert)\(",
         {
-            "hivemind/orchestrator/alerts.py": "the mechanism",
+            "consensus/queries/alerts.py": "the mechanism",
             "hivemind/orchestrator/failed_replicas.py": "adds the last lines of a run to a planned alert",
             "hivemind/orchestrator/mass_loss.py": "its alert is the record that rescheduling is held",
         },
@@ -48,6 +48,6 @@ def test_a_mechanism_is_not_written_again(advice: str) -> None:
     pattern, known = MECHANISMS[advice]
     assert {
         each.name
-        for each in sources("api", "hivemind", "runtime", "consensus/replica")
+        for each in sources("api", "hivemind", "runtime", "consensus/replica", "consensus/queries")
         if re.search(pattern, each.text)
     } == known.keys(), advice

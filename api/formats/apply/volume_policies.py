@@ -15,7 +15,13 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE, PolicyRequest, VolumePolicy
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
-from consensus.queries.volume_groups import can_have_pool, find_policy, is_in_pool, list_with_data, make_default_policy
+from consensus.queries.volume_groups import (
+    count_pool_hosts,
+    find_policy,
+    is_in_pool,
+    list_with_data,
+    make_default_policy,
+)
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -79,9 +85,7 @@ def _map_database_volumes(state: State, namespace: str, wanted: Wanted) -> dict[
 
 def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases: Mapping[str, str]) -> Iterator[Note]:
     """Yield what `consensus.apply.database.protect_volumes` gives the volumes of databases, or why it gives nothing."""
-    tenant = state.find_node_tenant(namespace)
-    nodes = state.nodes.values() if of_databases else ()
-    hosts = sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in nodes)
+    hosts = count_pool_hosts(state, namespace) if of_databases else 0
     for key, app in of_databases.items():
         place, existing = f"volume {short(key)}", state.volumes.get(key)
         volume, request = existing or wanted.volumes.get(short(key)), wanted.volume_policies.get(short(key))

@@ -22,6 +22,7 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import NodeStatus
+from consensus.queries.alerts import Problem, match_alert, resolve_alerts
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -29,7 +30,6 @@ from consensus.store.state import State
 from hivemind.cloud.addresses import plan
 from hivemind.cloud.addresses.driver import AddressDriver, Host
 from hivemind.cloud.addresses.hosts import NodeReport, match_hosts
-from hivemind.orchestrator.alerts import Problem, match_alert, resolve_alerts
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff

@@ -12,6 +12,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import Node, NodeStatus
 from consensus.model.node_pool import HOURS_A_MONTH, NodePool, NodePoolReport
+from consensus.queries.alerts import Problem, match_alerts
 from consensus.queries.machine_order import UnreachableCluster, list_reachable_nodes
 from consensus.store.state import State
 from hivemind.cloud.pools import sizes, trials
@@ -19,7 +20,6 @@ from hivemind.cloud.pools.growth import Waiting
 from hivemind.cloud.pools.sizes import Types
 from hivemind.cloud.pools.spare import Remainder, data_on, is_working, keeps_majority, why_kept
 from hivemind.orchestrator import mass_loss
-from hivemind.orchestrator.alerts import Problem, match_alerts
 
 _SHARE_AT_ONCE = 5
 """At most one of so many nodes is being removed at a time."""

@@ -20,6 +20,7 @@ from consensus.commands import (
 from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
+from consensus.queries.alerts import Problem, match_alerts
 from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import find_group, has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
@@ -27,7 +28,6 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.alerts import Problem, match_alerts
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE

@@ -6,7 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.apply.database import confirm_stream, open_stream
+from consensus.apply.draft import Draft
 from consensus.commands.volume_group import GroupPlan
+from consensus.log.entry import CommandId
 from consensus.log.features import LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.copy_record import CopyName, copy_id, unique_name
@@ -427,3 +430,18 @@ def test_rows_and_apps_agree_after_any_commands(site, seed):
             if row.upgrade is not None and row.upgrade.stage == "converting":
                 assert state.apps[row.app].spec.replicas == 0, command
     assert rebuild_indexes(site.state) == site.state
+
+
+def test_a_replica_without_the_line_ends_the_stream_although_the_app_still_has_it(site):
+    """Its rollout may be taken back, and what it has committed must not be lost by a failover."""
+    site.confirm()
+    deployment = site.accepted(c.CreateDeployment("db", Change(spec=replace(SPEC, database=None)), execute=True))
+    assert site.confirmer == "n2"
+    draft = Draft(site.state, index=0, time_s=0.0, command_id=CommandId("test", 0))
+    [old] = site.state.list_app_tasks("db")
+    revision = site.state.deployments[deployment.deployment_id].new_revision
+    draft.put_task(replace(old, id="new", revision=revision, node_id="n1"))
+    assert draft.state.apps["db"].spec.database
+    assert draft.state.databases["db"].stream is None
+    open_stream(draft, c.OpenWalStream("db", "n1", "n2"))
+    assert isinstance(confirm_stream(draft, c.ConfirmWalStream("db", draft.state.databases["db"].stream.id)), Refusal)

@@ -288,3 +288,21 @@ async def test_a_damaged_object_is_refused(tmp_path, passphrase, damage):
     path.write_bytes({"cut": whole[:-5], "empty": b"", "changed": changed, "large": whole}[damage])
     with pytest.raises(StoreError, match="is damaged"):
         await archive.read(chunk)
+
+
+@pytest.mark.parametrize("meanwhile", ["the target fails", "the daemon restarts"])
+async def test_a_deleted_object_is_reported_after_an_interruption(scene, meanwhile):
+    async with scene.archiving() as archiver:
+        await scene.back_up()
+        await scene.send(2 * SEGMENT)
+        deleted = scene.list_chunks()[-1]
+        await scene.send(2 * SEGMENT)
+        deleted.unlink()
+        if meanwhile == "the target fails":
+            async with scene.without_target():
+                await scene.send(10)
+            await archiver.flush()
+    if meanwhile == "the daemon restarts":
+        async with scene.archiving() as archiver:
+            await archiver.flush()
+    assert scene.gaps == ["WAL was deleted from the target, so some times cannot be restored"]
