@@ -104,7 +104,10 @@ function Restore({ database, ranges }) {
   const flags = replace ? ["--replace"] : newName ? ["--name", newName] : [];
   const latest = ranges.map((range) => range.last).sort().at(-1);
   const run = async () => {
-    const restored = post(pathOf(database, "/restore"), body).then((answer) => (note(answer.message), answer));
+    const restored = post(pathOf(database, "/restore"), body).then((answer) => {
+      note(answer.message);
+      return answer;
+    });
     await (replace ? restored : goAfter(restored, (answer) => to("apps", answer.name, "", namespace)));
   };
   return html`<${Action} needs="POST /databases/{app_name}/restore" namespace=${namespace} label="Restore" confirm=${replace ? "Replace" : "Restore"} kind=${replace ? "danger" : ""}
@@ -155,7 +158,7 @@ function Version({ database, app }) {
 /** @param {{database: any}} props */
 function Upgrade({ database }) {
   const { name, namespace, upgrade } = database;
-  const { values, field, reset } = useFields({ image: "", check: true });
+  const { values, field, reset } = useFields({ image: "", check: /** @type {boolean} */ (true) });
   const [image, check] = [values.image.trim(), values.check];
   const opened = () => reset(upgrade?.stage === "checked" ? { image: upgrade.image, check: false } : {});
   return html`<${Action} needs="POST /databases/{app_name}/upgrade" namespace=${namespace} label="Upgrade" confirm=${check ? "Check" : "Upgrade"} title=${`Upgrade ${name} to a later major version`} opened=${opened}
