@@ -33,12 +33,10 @@ class Walk:
 
     def __init__(self, site: Site, home: Path, store: str) -> None:
         home.mkdir()
-        # The address is in a file, because the reader types no URL that is not on loopback.
-        (file := home / "store").write_text(store)
         self.words = {"postgres:17": name_image(15), "postgres:18": name_image(18)}
-        self.words["https://s3.example.com"] = f"$(cat {file})"
+        self.words["https://s3.example.com"] = store
         self._site, self._piece = site, home / "postgres.md"
-        self._reader = Reader(site.cluster, home, self.words)
+        self._reader = Reader(site.cluster, home, self.words, own_servers=[store])
 
     def follow(self, start: str, end: str, given: str = "") -> None:
         """Follow the text from `start` up to `end`, after the commands `given`."""

@@ -47,11 +47,19 @@ class Reader:
     Args:
         words: what stands in the pages → what it is here, such as images and the addresses of other servers.
         untyped: commands that begin so are left out.
+        own_servers: the URLs of the test's servers that are not on loopback, as in a lab.
     """
 
     def __init__(
-        self, cluster: Cluster, folder: Path, words: Mapping[str, str], *, untyped: Collection[str] = NOT_TYPED
+        self,
+        cluster: Cluster,
+        folder: Path,
+        words: Mapping[str, str],
+        *,
+        untyped: Collection[str] = NOT_TYPED,
+        own_servers: Collection[str] = (),
     ) -> None:
+        self._own_hosts = {host for url in own_servers for host in _OUTSIDE.findall(url)}
         self._untyped = tuple(untyped)
         self._cluster, self._home, self._folder, self._words = cluster, folder, folder, words
         inherited = clean_environment()
@@ -101,7 +109,9 @@ class Reader:
         here = self._here(command.partition("  #")[0].strip())
         if here.startswith("hivemind address create 192.168."):
             return  # This machine may be in that LAN. The lab's reader has an address of its own for it.
-        hosts = [host for host in _OUTSIDE.findall(here) if f" --resolve {host}:" not in here]
+        hosts = [
+            host for host in _OUTSIDE.findall(here) if f" --resolve {host}:" not in here and host not in self._own_hosts
+        ]
         assert not hosts, f"{where}: {command}: which server of the tests is {hosts[0]}?"
         if replaced and (created := _CREATED.search(here)):
             self._run(f"hivemind rm {created[1]}")
