@@ -267,6 +267,7 @@ class Settings(Struct, frozen=True, kw_only=True):
         scheme: of the URLs that the API gives to other programs: ``http`` while it answers that, else ``https``.
         requires_tls: whether plain HTTP from other machines is refused.
         cors_origins: other origins whose web pages may use this API in a browser.
+        public_catalogs: the URLs of the catalogue's default sources, by name.
     """
 
     version: str
@@ -281,6 +282,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     scheme: str = "http"
     requires_tls: bool = False
     cors_origins: frozenset[str] = frozenset()
+    public_catalogs: Mapping[str, str] = {}
 
 
 def _raise_error(unit: str, error: BaseException) -> None:

@@ -2,9 +2,9 @@
 
     .venv/bin/python -m scripts.plan_templates --coolify CHECKOUT --dokploy CHECKOUT [--sample 20] [--plans FOLDER]
 
-The checkouts are those of coollabsio/coolify and Dokploy/templates. Each template is laid out as its platform does it,
-read as `hivemind stack diff` reads it, and planned by the API of a cluster in this process. No registry is asked, and
-of a build only the context's address is checked. So an accepted template may still fail to run.
+The checkouts are those of coollabsio/coolify and Dokploy/templates. They become the sources of a cluster of three nodes
+in this process, which plans each template as `hivemind catalog install --dry-run` does. Required variables get the
+value 1. No registry is asked, so an accepted template may still fail to run.
 """
 
 from __future__ import annotations
@@ -14,9 +14,8 @@ import json
 import logging
 import random
 import re
-import tempfile
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -25,66 +24,40 @@ import structlog
 import trio
 from msgspec import Struct
 
-from api.formats.compose.loader.built_images import is_remote
-from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import load
-from api.formats.compose.loader.local_files import embed_local_files
-from api.formats.compose.model import ComposeProject
-from api.formats.compose.project import translate_project
-from consensus.commands import StartNode
-from consensus.log.features import LEVEL
-from consensus.model.network import OverlayMode
-from hivemind.deploying.builds import add_images
-from hivemind.deploying.clones import parse_source
-from runtime.pipelines.git_urls import CheckoutFailed
-from scripts.template_layouts import BrokenTemplate, lay_out_coolify, lay_out_dokploy
-from tests.api.conftest import Client, World
+from api.formats.catalog.folders import read_templates
+from api.formats.catalog.model import PUBLIC_SOURCES
+from tests.api.catalog_cluster import open_cluster
+from tests.api.conftest import Client
 
-_STACK = "template"
 _EXAMPLES = 4
-LayOut = Callable[[Path, Path], Path]
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """The result for a template. `refusal` is empty if it is accepted, and then `apps` are the specs of its apps."""
+    """The result for a template. `refusal` is empty if it is accepted, and then `answer` is that of the API."""
 
     refusal: str = ""
-    warnings: list[str] = []
-    apps: dict[str, Any] = {}
+    answer: dict[str, Any] = {}
+
+    @property
+    def warnings(self) -> list[str]:
+        return list(self.answer.get("warnings", ()))
 
 
-async def open_cluster() -> Client:
-    """Return the administrator's client for an empty cluster of one node with Docker and the overlay."""
-    world = World()
-    await world.found(feature_level=LEVEL)
-    node = world.fsm.state.nodes["node-1"]
-    facts = msgspec.structs.replace(node.facts, overlay=OverlayMode.VXLAN, overlay_reason="")
-    await world.propose(StartNode(node_id=node.id, boot_id="b2", facts=facts))
-    return Client(world, await world.login())
-
-
-async def plan_template(client: Client, template: Path, lay_out: LayOut, *, with_apps: bool = False) -> Plan:
-    """Lay out `template` in a temporary folder, and plan it."""
-    with tempfile.TemporaryDirectory(prefix="hivemind-template-") as folder:
-        try:
-            file = lay_out(template, Path(folder))
-            project = embed_local_files(load([file], name=_STACK), file.parent)
-            for service in project.document["services"].values():
-                if is_remote(context := service.get("build", {}).get("context", "")):
-                    parse_source(context)
-                elif "build" in service and not service.get("image"):
-                    raise BrokenTemplate("it builds from files that it does not have")
-        except BrokenTemplate as error:
-            return Plan(refusal=f"it cannot be laid out: {error}")
-        except (ComposeError, CheckoutFailed) as error:
-            return Plan(refusal=str(error).replace(f"{file}: ", "").replace(folder, ""))
-    document = add_images(project).document
-    status, answer = await client.send("PUT", f"/stacks/{_STACK}", {"compose": document, "dry_run": True})
+async def plan_template(client: Client, template: str, *, with_files: bool = False) -> Plan:
+    """`with_files`: whether to install it, too, and add the stack's `files` to the answer."""
+    body: dict[str, Any] = {"template": template, "domain": "app.example.com", "dry_run": True}
+    status, answer = await client.send("POST", "/catalog/install", body)
+    if status == 200 and answer["missing"]:
+        body["values"] = {each["name"]: "1" for each in answer["missing"]}
+        status, answer = await client.send("POST", "/catalog/install", body)
+    if status == 200 and with_files:
+        status, answer = await client.send("POST", "/catalog/install", body | {"dry_run": False})
     if status != 200:
-        return Plan(refusal=answer["message"])
-    apps = translate_project(msgspec.convert(document, ComposeProject, strict=False), _STACK).apps if with_apps else {}
-    warnings = [text.replace(folder, "") for text in (*project.warnings, *answer["warnings"])]
-    return Plan(warnings=warnings, apps=msgspec.to_builtins(apps))
+        return Plan(refusal=answer["message"].removeprefix(f"template {template}: "))
+    if with_files:
+        answer["files"] = (await client.send("GET", f"/stacks/{answer['name']}/file"))[1]
+        await client.send("DELETE", f"/stacks/{answer['name']}?volumes=true")
+    return Plan(answer=answer)
 
 
 def generalise(message: str) -> str:
@@ -113,19 +86,20 @@ def print_reasons(title: str, messages: Mapping[str, Iterable[str]]) -> None:
         print(f"{len(names):5}  {reason}  [{', '.join(names[:_EXAMPLES])}]")
 
 
-def list_templates(coolify: Path | None, dokploy: Path | None) -> dict[str, tuple[Path, LayOut]]:
-    """Return the templates in the checkouts, by names such as ``coolify-ghost``."""
-    found: dict[str, tuple[Path, LayOut]] = {}
-    for file in sorted(coolify.glob("templates/compose/*.y*ml")) if coolify else ():
-        found[f"coolify-{file.stem}"] = file, lay_out_coolify
-    for file in sorted(dokploy.glob("blueprints/*/template.toml")) if dokploy else ():
-        found[f"dokploy-{file.parent.name}"] = file.parent, lay_out_dokploy
-    return found
-
-
-async def plan_all(templates: Mapping[str, tuple[Path, LayOut]], with_apps: bool) -> dict[str, Plan]:
+async def plan_all(options: argparse.Namespace) -> dict[str, Plan]:
+    """Return the plans of the chosen templates, by their ids."""
     client = await open_cluster()
-    return {name: await plan_template(client, *each, with_apps=with_apps) for name, each in templates.items()}
+    for name in PUBLIC_SOURCES:
+        if (checkout := getattr(options, name)) is not None:
+            status, answer = await client.send(
+                "PUT", f"/catalog/sources/{name}", {"template_files": read_templates(checkout)}
+            )
+            if status != 200:
+                raise SystemExit(f"--{name}: {answer['message']}")
+    names = [each["id"] for each in (await client.send("GET", "/catalog/templates"))[1]["templates"]]
+    if options.sample or options.name:
+        names = [*random.Random(options.seed).sample(names, min(options.sample or 0, len(names))), *options.name]
+    return {name: await plan_template(client, name, with_files=options.plans is not None) for name in names}
 
 
 def main() -> None:
@@ -134,23 +108,17 @@ def main() -> None:
     parser.add_argument("--dokploy", type=Path, metavar="CHECKOUT")
     parser.add_argument("--sample", type=int, help="plan only this many random templates")
     parser.add_argument("--seed", type=int, default=1, help="of the sample")
-    parser.add_argument("--name", action="append", default=[], help="plan this template, such as coolify-supabase")
-    parser.add_argument("--plans", type=Path, metavar="FOLDER", help="write each plan there, with its apps")
+    parser.add_argument("--name", action="append", default=[], help="plan this template, such as coolify/supabase")
+    parser.add_argument("--plans", type=Path, metavar="FOLDER", help="write each plan there, with its files")
     options = parser.parse_args()
-    templates = list_templates(options.coolify, options.dokploy)
-    if not templates:
-        parser.error("expected a checkout with templates/compose in --coolify, or with blueprints in --dokploy")
-    if unknown := set(options.name) - set(templates):
-        parser.error(f"there is no template {', '.join(sorted(unknown))}")
-    if options.sample or options.name:
-        sample = random.Random(options.seed).sample(list(templates), min(options.sample or 0, len(templates)))
-        templates = {name: templates[name] for name in (*sample, *options.name)}
+    if options.coolify is None and options.dokploy is None:
+        parser.error("expected a checkout in --coolify or in --dokploy")
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
-    plans = trio.run(plan_all, templates, options.plans is not None)
+    plans = trio.run(plan_all, options)
     for name, plan in plans.items() if options.plans else ():
         options.plans.mkdir(parents=True, exist_ok=True)
-        (options.plans / f"{name}.json").write_text(json.dumps(msgspec.to_builtins(plan), indent=1))
-    for platform, total in Counter(name.partition("-")[0] for name in plans).items():
+        (options.plans / f"{name.replace('/', '-')}.json").write_text(json.dumps(msgspec.to_builtins(plan), indent=1))
+    for platform, total in Counter(name.partition("/")[0] for name in plans).items():
         accepted = [plan for name, plan in plans.items() if name.startswith(platform) and not plan.refusal]
         quiet = sum(not plan.warnings for plan in accepted)
         print(f"{platform}: {len(accepted)} of {total} accepted, {quiet} of them without a warning")

@@ -4,6 +4,7 @@ The command line imports the loaders, so this module and those of its packages i
 
 apply/         the engine that deploys compose projects, Kubernetes manifests and Helm releases, each as one change
 compose/       compose projects as stacks: apps, volumes, secrets and configs in a namespace of their own
+catalog/       the templates of Coolify and Dokploy, as stacks
 helm/          Helm: repositories of charts, and the releases that were installed from them
 kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config files and network policies
 go_yaml.py     YAML as Helm and kubectl read and write it, with https://pkg.go.dev/sigs.k8s.io/yaml

@@ -27,7 +27,7 @@ _FOR_PROGRAMS = frozenset(
     {"command", "args", "entrypoint", "env", "environment", "build_args", "build_command", "test_command"}
 )
 """Fields that a program gets as they are. Escape sequences are usual there, but NUL would end the text."""
-_OPAQUE = frozenset({"password", "current_password", "passphrase", "file", "variables", "overrides"})
+_OPAQUE = frozenset({"password", "current_password", "passphrase", "file", "variables", "overrides", "template_files"})
 """Fields with any characters: secrets, and documents that have a parser of their own."""
 _DATA = frozenset({"value", "content"})
 """As `_OPAQUE`, beside a field `encoding`."""

@@ -4,36 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any
 
 import msgspec
 import trio
 from msgspec import Struct
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from api.containers.app_logs import LogSource
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.checkpoints import has_broken, list_names, make_id, note_objects, plan_return
-from api.formats.apply.deploying import DeployedObject, carry_out, deploy, refuse_other_users
-from api.formats.apply.stages import Stage
+from api.formats.apply.deploying import DeployedObject, carry_out, refuse_other_users
 from api.formats.apply.substitutions import name_references
-from api.formats.apply.wanted import Owner, Wanted
-from api.formats.compose import traefik_static
+from api.formats.compose.deploying import StackAnswer, StackBody, deploy_project, list_present
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.model import ComposeProject
-from api.formats.compose.networks import check_isolation
-from api.formats.compose.node_paths import warn_of_node_paths
-from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_earlier_files, plan_storage
-from api.formats.compose.strangers import spare_strangers
-from api.formats.compose.volume_names import apply_volume_names
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
-from api.http.errors import Conflict, InvalidRequest, NotFound, translate
+from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
@@ -42,7 +33,6 @@ from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
 from api.views.stack import (
-    FOLDER_LABEL,
     LABEL,
     StackDetail,
     StackItem,
@@ -55,7 +45,6 @@ from api.views.stack import (
 from consensus.commands import SetStackCheckpoint
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
-from consensus.model.published_port import PublishedPort
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
@@ -63,29 +52,7 @@ from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_drift import list_members
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.state import State
-from consensus.store.tables import list_keys, list_labelled
-
-
-class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The wanted stack.
-
-    Attributes:
-        compose: the project in the form that ``docker compose config --format json`` prints.
-        source: the files that it was read from. The cluster keeps them for the next change, encrypted.
-        prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
-            project has none of the stack's services, and so is probably another one.
-        pull: whether to look up all tags again, so that services with a new image are updated.
-        dry_run: whether to return the changes without making them.
-        stage: with `first`, the deletions, and the moves of domains and ports between apps, are left for the same
-            request with `last`, which you send when the apps are healthy. By default, all changes are made at once.
-    """
-
-    compose: dict[str, Any]
-    source: ComposeFiles | None = None
-    prune: bool | None = None
-    pull: bool = False
-    dry_run: bool = False
-    stage: Stage | None = None
+from consensus.store.tables import list_labelled
 
 
 class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -99,23 +66,6 @@ class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
     checkpoint: str | None = None
     failed: list[str] | None = None
-
-
-class StackAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a deploy, a stop, a start or a restart.
-
-    Attributes:
-        warnings: what the stack does otherwise than its author may expect.
-        deferred: the changes that the first stage has left for the last.
-        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
-    """
-
-    name: str
-    message: str
-    objects: list[DeployedObject]
-    warnings: list[str]
-    deferred: list[DeployedObject] = []
-    checkpoint: str | None = None
 
 
 def _visible(context: ReadContext, name: str) -> bool:
@@ -164,68 +114,7 @@ async def deploy_stack(call: Call) -> Response:
     """
     body = await call.decode_body(StackBody)
     name = parse_stack_name(call.path["stack_name"])
-    # In a thread, because hundreds of services take longer than the event loop may be held.
-    objects = await trio.to_thread.run_sync(_wanted, call.state, body.compose, name)
-    if not (objects.apps or objects.refusals):
-        raise InvalidRequest("compose.services: expected at least one service")
-    objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
-    objects = replace(objects, starts=True, pulls=body.pull)
-    objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
-    prune = body.prune is not False
-    more, warnings = await plan_storage(call, name, body.source, external=objects.external)
-    advice = (
-        f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
-        " with --prune to delete them, or give this project a name of its own"
-    )
-    try:
-        owner = Owner(LABEL, name)
-        done = await deploy(
-            call,
-            name,
-            objects,
-            secret_variables=list_secret_variables(call, name),
-            owner=owner,
-            prune=prune,
-            dry_run=body.dry_run,
-            stage=body.stage,
-            more=more,
-        )
-    except* Conflict as errors:
-        if not strangers:
-            raise
-        raise Conflict(f"{translate(errors).message}; {advice}") from None
-    warnings += [advice] if strangers else []
-    # Only now: the deploy has checked that the user may mount paths of nodes.
-    warnings += await warn_of_node_paths(call, objects.apps.values())
-    if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
-        warnings.append(
-            f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
-            " ends that"
-        )
-    message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
-    done = replace(done, warnings=[*done.warnings, *warnings])
-    return Response(StackAnswer(name=name, message=message, **asdict(done)))
-
-
-def _traefik(state: State, stack: str) -> str:
-    """The app outside of `stack` that runs Traefik for the cluster; "" if none does."""
-    for port in (80, 443):
-        owner = state.find_publisher(PublishedPort(port, "tcp"))
-        spec = None if owner is None else state.apps[owner].spec
-        if spec is not None and spec.namespace != stack and traefik_static.IMAGE.fullmatch(spec.image):
-            return spec.name
-    return ""
-
-
-def _wanted(state: State, compose: Mapping[str, Any], stack: str) -> Wanted:
-    try:
-        project = msgspec.convert(compose, ComposeProject, strict=False)
-    except msgspec.ValidationError as error:
-        raise InvalidRequest(f"compose: {error}") from None
-    project, notes = apply_volume_names(state, project, stack)
-    wanted = translate_project(project, stack, proxy=_traefik(state, stack))
-    inactive = {("app", service.lower()) for service in project.inactive}
-    return replace(wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive)
+    return Response(await deploy_project(call, name, body, list_secret_variables(call, name)))
 
 
 def parse_stack_name(text: str) -> str:
@@ -273,17 +162,8 @@ async def read_compose_file(call: Call) -> Response:
     """Read a compose file, without deploying it."""
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
-    state, present = call.state, {}
     # Only those who may deploy the stack learn what it has.
-    if call.identity.reach(SEE_ENV).holds(name):
-        volumes = list_keys(state, "volumes", name)
-        images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", name))
-        present = {
-            "secrets": set(map(short, list_keys(state, "secrets", name))),
-            "volumes": set(map(short, volumes)),
-            "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
-            "images": {row.name for row in images if row.digest},
-        }
+    present = list_present(call.state, name) if call.identity.reach(SEE_ENV).holds(name) else {}
     return Response(await trio.to_thread.run_sync(read_project, name, body, present))
 
 

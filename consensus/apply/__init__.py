@@ -12,6 +12,7 @@ alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps: deploy, scale, restart, delete
 backup.py          scheduled backups
 batch.py           several commands that are applied together or not at all
+catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
 clock.py           schedules that have run ahead with a wrong clock
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
@@ -71,6 +72,7 @@ from consensus.apply import (
     app,
     backup,
     batch,
+    catalog_source,
     certificate,
     clock,
     cloud,
@@ -326,6 +328,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetOwnership: pipeline.set_ownership,
     commands.ReportDomains: domain.report,
     commands.SetDomainPage: domain.set_page,
+    commands.SetCatalogSource: catalog_source.set_source,
+    commands.DeleteCatalogSource: catalog_source.delete,
     commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,

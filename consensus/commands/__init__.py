@@ -10,6 +10,7 @@ address.py         floating addresses
 alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps, as users change them
 backup.py          scheduled backups
+catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
 clock.py           what the leader mends after a clock was wrong
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
@@ -83,6 +84,7 @@ from consensus.commands.backup import (
     UpdateBackupSchedule,
 )
 from consensus.commands.base import Command
+from consensus.commands.catalog_source import DeleteCatalogSource, SetCatalogSource
 from consensus.commands.certificate import (
     CreateCertificate,
     DeleteCertificate,
@@ -487,6 +489,8 @@ AnyCommand = (
     | SetOwnership
     | ReportDomains
     | SetDomainPage
+    | SetCatalogSource
+    | DeleteCatalogSource
     | AbortMajorUpgrade
     | BeginMajorUpgrade
     | ConfirmWalStream

@@ -42,6 +42,7 @@ from consensus.commands.backup import (
     UpdateBackupSchedule,
 )
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
+from consensus.commands.catalog_source import DeleteCatalogSource, SetCatalogSource
 from consensus.commands.certificate import (
     CreateCertificate,
     DeleteCertificate,
@@ -286,6 +287,8 @@ OBSERVED_DOMAINS = 5
 """From this level on, nodes report the responses of domains, and know their pages, compression and HSTS."""
 DATABASES = 5
 """From this level on, an app can be a database, whose commits a copy confirms."""
+CATALOG = 5
+"""From this level on, the cluster keeps collections of templates."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -422,6 +425,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     PassUpgradeCheck: DATABASES,
     ReportDatabase: DATABASES,
     RestoreDatabase: DATABASES,
+    SetCatalogSource: CATALOG,
+    DeleteCatalogSource: CATALOG,
     StepCaRotation: 5,
     EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,

@@ -20,6 +20,7 @@ restart.py           restart policies
 affinity.py          node affinity
 scheduling.py        settings of the scheduler
 priority.py          priority classes
+catalog_source.py    collections of templates for the catalogue
 move.py              moves of running replicas
 image_settings.py    settings of the removal of unused images; observability_settings.py: of exported metrics
 part_alerts.py       alerts about failing parts of daemons

@@ -22,6 +22,7 @@ from consensus.model.app import App, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import AuditRecord, ExportMark
 from consensus.model.backup import BackupSchedule
+from consensus.model.catalog_source import CatalogSource
 from consensus.model.certificate import AcmeAccount, Certificate
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
@@ -210,6 +211,7 @@ class State(Struct, frozen=True, kw_only=True):
     ownerships: Annotated[Map[str, Ownership], Table(key="id", level=5)] = Map()
     domain_health: Annotated[Map[str, DomainHealth], Table(key="domain", level=5)] = Map()
     databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
+    catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -19,6 +19,10 @@ NOUNS = (
 """Paths of lists whose rows have names, which are unique in their namespace."""
 OTHERS = (
     "/alerts",
+    "/catalog/install",
+    "/catalog/installed",
+    "/catalog/sources",
+    "/catalog/templates",
     "/containers",
     "/deploy",
     "/deployments",

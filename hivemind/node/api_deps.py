@@ -7,6 +7,7 @@ from functools import partial
 import trio
 
 from api import deps as api_deps
+from api.formats.catalog.model import PUBLIC_SOURCES
 from hivemind.api_server.image_resolver import ImageResolver, image_volumes
 from hivemind.api_server.installer import Installer
 from hivemind.api_server.planning import Planner
@@ -104,5 +105,6 @@ def make_api_deps(
             scheme=config.public_scheme,
             requires_tls=config.tls == "required",
             cors_origins=config.cors_origins,
+            public_catalogs=PUBLIC_SOURCES,
         ),
     )

@@ -156,6 +156,22 @@ class Repository:
         await self._add_submodules(folder, show, extras, depth)
         return Commit(hash=hash_, message=message[:200], author=author[:200])
 
+    async def check_out_parts(self, ref: str, folder: Path, patterns: Sequence[str]) -> str:
+        """Put the files of `ref` that match `patterns` into the empty `folder`, and return the commit's hash.
+
+        The patterns are those of ``.gitignore``. Most servers then send no other file. Raises OSError, too.
+        """
+        git = partial(self._git, folder, _ignore, {})
+        with _limit(TIMEOUT_S):
+            await git("init", "--quiet", "--template=")
+            await self._ask(folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,))
+            hash_ = (await git("rev-parse", "--verify", "FETCH_HEAD^{commit}")).strip()
+            await trio.Path(folder / ".git/info").mkdir(exist_ok=True)
+            await trio.Path(folder / ".git/info/sparse-checkout").write_text("\n".join(patterns))
+            # Git asks the server for the contents only now.
+            await self._connect(folder, _ignore, "-c", "core.sparseCheckout=true", "checkout", "--quiet", hash_)
+        return hash_
+
     async def _fetch(self, ref: str, folder: Path, show: Show) -> str:
         """Fetch `ref`, and return a name for its commit."""
         try:

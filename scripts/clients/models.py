@@ -26,6 +26,7 @@ _TITLES: Mapping[str, str] = {
     "access": "The cluster, its settings and alerts, and its users.",
     "apps": "Containers, apps and deployments.",
     "backups": "Scheduled backups of volumes.",
+    "catalog": "The catalogue of templates.",
     "batch": "Several operations in one request.",
     "jobs": "Jobs and their runs.",
     "security": "Scans of images, and security policies.",

@@ -99,6 +99,10 @@ WITHOUT = {
     "GET /stacks/{stack_name}/logs": BYTES,
     "GET /helm/releases/{release_name}": "its values and objects are encrypted, and need a request of their own",
     "GET /stacks/{stack_name}/file": "it is encrypted, and needs a request of its own",
+    **dict.fromkeys(
+        (f"GET /catalog/{path}" for path in ("templates", "templates/{template_name}", "installed", "sources")),
+        "the catalogue is loaded only by its own routes",
+    ),
     "GET /helm/charts": "each call asks the repositories",
     "GET /containers/{container_id}/logs": BYTES,
     "GET /containers/{container_id}/files": BYTES,

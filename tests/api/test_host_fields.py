@@ -36,7 +36,7 @@ from runtime.engine.image_build import BuildOptions
 ROOTS = (AppSpec, JobSpec, Volume, BackupSpec, ServiceChange, PipelineSpec, BuildOptions)
 ON_NODES = (
     "deploy apps scale restart stacks manifests helm cicd jobs containers services volumes kept-copies backup-schedules"
-    " images security/scan"
+    " images security/scan catalog"
 )
 APP = {"name": "web", "namespace": "shop", "image": "nginx"}
 SIDE = {"name": "side", "image": "busybox"}

@@ -112,6 +112,14 @@ PLANTED: list[tuple[str, Any]] = [
     ("POST /volumes/create", {"name": "it", **CIFS, "mount_options": f"username=ann,password={SECRET}"}),
     ("POST /volumes/create", {"name": "data"}),
     ("POST /backup-schedules", SCHEDULE),
+    (
+        "POST /catalog/install",
+        {
+            "template_files": {"book.yaml": "services: {web: {image: x, environment: [DB_PASSWORD=$PASSWORD]}}"},
+            "values": {"PASSWORD": SECRET},
+            "backups": {"target": S3, "passphrase": SECRET},
+        },
+    ),
     ("POST /helm/repositories", {"name": "it", "url": "https://charts.test", "username": "ann", "password": SECRET}),
     ("POST /helm/releases", {"name": "chart", "chart": "it/nginx", "values": {"password": "random-1"}}),
     ("POST /helm/releases", {"name": "direct", **CHART, "namespace": "direct"}),
@@ -169,6 +177,7 @@ CARELESS: list[tuple[str, Any]] = [
         "POST /cicd/pipelines",
         {**PIPELINE, "name": "new", "status_config": {"type": "github", "secret": NAMED, "api_url": URL}},
     ),
+    ("PUT /catalog/sources/new", {"url": URL, "repository_secret": NAMED}),
     ("POST /helm/repositories", {"name": "new", "url": URL}),
     ("POST /helm/releases", {"name": "by-repo", "chart": "nginx", "repo": URL, "namespace": "by-repo"}),
     ("POST /helm/releases", {"name": "by-url", "chart": f"{URL}.tgz", "namespace": "by-url"}),
@@ -268,7 +277,7 @@ async def read_everything(world: World, name: str) -> dict[str, str]:
     client, headers, state = world.app.test_client(), await world.login(name), world.fsm.state
     ids = {"it", "job", "chart", "stack", "git", "team", "it.test", NAMED, *RECEIVERS, *state.tasks, *state.deployments}
     runs = {*state.runs, *state.pipeline_runs}
-    ids.add("copied")
+    ids |= {"copied", "book"}
     paths = {
         re.sub(r"\{\w+\}", each, route.path.replace("{run_id}", run))
         for route in all_routes()

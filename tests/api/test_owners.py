@@ -220,6 +220,7 @@ NEVER_FOR_A_PERSON = {
     "certificates": "renewals keep a site up, and send nothing but its name",
     "acme_accounts": "likewise",
     "login_providers": "the cluster's own way in, which a colleague's leaving must not close",
+    "catalog_sources": "fetched only by a request",
     "cloud_providers": "the cluster's own machines",
     "cloud_machines": "likewise",
     "node_pools": "likewise",

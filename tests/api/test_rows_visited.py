@@ -41,6 +41,7 @@ ABOUT_ALL = {
     "GET /domains": "has no table, and its total is that of the domains which the user may see",
     "GET /namespaces": "likewise",
     "GET /stacks": "likewise",
+    "GET /catalog/installed": "likewise",
     "GET /owners": "likewise",
     "DELETE /users/{user_id}": "names all that acts for the user",
     "GET /stacks/{stack_name}/survival": "places all replicas of its nodes anew, which compete for the same room",

@@ -74,7 +74,8 @@ async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any
         for table in NAMESPACED_TABLES:
             assert getattr(world.fsm.state, table) == getattr(before, table)
     else:
-        assert status == 200
+        # Templates belong to no namespace, and this cluster has none.
+        assert status == (404 if "{template_name}" in route.path else 200)
         assert "theirs" not in text
         if route.listing is not None:
             assert "ours" in text

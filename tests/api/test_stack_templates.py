@@ -11,7 +11,6 @@ import pytest
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
 from consensus.log.features import LEVEL
-from scripts.plan_templates import list_templates, open_cluster, plan_template
 
 
 @pytest.fixture
@@ -60,37 +59,3 @@ async def test_volumes_from(admin: Any, tmp_path: Path, embeds: bool) -> None:
         status, answer = await deploy(admin, tmp_path, {"web": web, "job": {"volumes_from": [source]}}, embeds=embeds)
         assert status == 400
         assert "services.job.volumes_from: expected services with named volumes" in answer["message"]
-
-
-async def test_templates_are_laid_out_as_by_their_platforms(tmp_path: Path) -> None:
-    files = {
-        "templates/compose/blog.yaml": """# port: 80
-services:
-  web:
-    image: blog
-    exclude_from_hc: true
-    environment: [SERVICE_URL_BLOG, "URL=$SERVICE_URL_BLOG"]
-    volumes: ["posts/:/posts", {type: bind, source: ./a.conf, target: /a.conf, content: "a = 1"}]
-""",
-        "templates/compose/windows.yaml": "services: {web: {image: x, credential_spec: {file: a}}}",
-        "blueprints/blog/docker-compose.yml": """
-services: {web: {image: blog, environment: ["URL=${URL}"], volumes: ["../files/a.conf:/a.conf:ro"]}}
-""",
-        "blueprints/blog/template.toml": """variables.blog = "${domain}"
-config.env.URL = "https://${blog}"
-config.domains = [{serviceName = "web", port = 80, host = "${blog}"}]
-config.mounts = [{filePath = "a.conf", content = "a = 1"}]
-""",
-    }
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    client, templates = await open_cluster(), list_templates(tmp_path, tmp_path)
-    plans = {name: await plan_template(client, *each, with_apps=True) for name, each in templates.items()}
-    assert "credential_spec: not supported" in plans.pop("coolify-windows").refusal
-    assert list(plans) == ["coolify-blog", "dokploy-blog"]
-    for plan in plans.values():
-        assert plan.refusal == ""
-        web = plan.apps["web"]
-        assert (web["env"]["URL"], web["routes"][0]["domain"]) == ("https://blog.example.com", "blog.example.com")
-        assert [mount["target"] for mount in web["configs"]] == ["/a.conf"]

@@ -13,6 +13,7 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import AlertReceiver, Silence, WebhookTarget
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget, S3Target
+from consensus.model.catalog_source import CatalogSource
 from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrder, IssuedCertificate
 from consensus.model.cluster import CaRotation
 from consensus.model.config_file import ConfigFile
@@ -426,6 +427,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
+    lambda rng, _: c.SetCatalogSource(CatalogSource(name="team", files=rng.randbytes(2)), rng.random() < 0.5),
+    lambda rng, _: c.DeleteCatalogSource("team"),
     lambda rng, _: c.SetDomainPage("a.test", (rng.choice(_APPS),), rng.choice([None, "", "<p>"]), rng.random() < 0.5),
     lambda rng, _: c.ReportDomains(
         node := rng.choice(_NODES),

@@ -28,6 +28,8 @@ EXCEPTIONS = {
     "api/formats/helm/charts/folder.py:_walk": "a chart that lacked a file would delete its objects",
     "consensus/raft/offline.py:copy_to": "no daemon runs, and a copy that lacks a file must fail",
     "hivemind/certificates/lego/program.py:_hand_over": "the folder is new, and lego has not started yet",
+    "api/formats/catalog/folders.py:_list_files": "a source with only some of its templates would be wrong",
+    "api/formats/catalog/folders.py:read_templates": "the same",
     "hivemind/deploying/build_context.py:list_files": "it hands on only names",
     "hivemind/deploying/manifests.py:read_documents": "applying only some of the manifests would be wrong",
     "hivemind/deploying/folder_archives.py:index_folder": "only the mounted paths themselves must stay",

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+import msgspec
 import trio
 from msgspec import Struct
 from msgspec.structs import replace
@@ -47,6 +48,7 @@ from consensus.log.features import (
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
+from consensus.model.secret_references import PREFIX
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
@@ -109,7 +111,7 @@ async def deploy(
 
     `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
     hooks, which a dry run leaves out, may first create what the objects need. `stage`: see `stages`.
-    `secret_variables`: those of the namespace's stack from git, whose values no spec may hold.
+    `secret_variables`: those of the namespace's stack, whose values no spec may hold.
 
     Raises:
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
@@ -183,7 +185,7 @@ async def deploy(
     planned = await trio.to_thread.run_sync(complete, planned)
     is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
     if dry_run:
-        await _rehearse(call, planned, applied=not follows_hooks)
+        await _rehearse(call, planned, more, applied=not follows_hooks)
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields, pins) for each in planned])
         done = Deployed(objects, [])
@@ -232,6 +234,9 @@ async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variab
     if not lacked and call.state.feature_level >= SECRET_REFERENCES:
         return await trio.to_thread.run_sync(conceal, wanted, variables)
     why = f"without the permission {lacked[0]}" if lacked else "until all nodes are upgraded"
+    if lacked and PREFIX.encode() in msgspec.json.encode([wanted.workloads, wanted.secrets, wanted.configs]):
+        # The containers would get the references in place of their passwords.
+        raise PermissionDenied(f"the files refer to secret variables, which cannot be filled in {why}")
     return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
 
 
@@ -338,8 +343,10 @@ def _list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
     return [(f"{each.kind} {each.name}", operation) for each, operation in steps if operation is not None]
 
 
-async def _rehearse(call: Call, planned: Sequence[Planned], *, applied: bool = True) -> None:
-    if steps := _list_steps(planned):
+async def _rehearse(
+    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation] = {}, *, applied: bool = True
+) -> None:
+    if steps := [*_list_steps(planned), *more.items()]:
         await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
 
 

@@ -5,6 +5,7 @@ A stack has no row. Its apps carry the label ``hivemind.stack``, so everything t
 loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
 databases.py         `database` of services, and the services that could have it
+deploying.py         deploys a compose project as a stack
 devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it
 image_updates.py     `image_updates` of services, and at the top of a compose file for all of them
@@ -18,8 +19,9 @@ redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects 
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 service.py           turns a service of a compose file into an app
 shared_network.py    joins services that share one network
-stack_variables.py   the variables that the files of a stack from git get
+stack_variables.py   the variables that the files of a stack get from git's settings and from secrets
 stored_files.py      the files that a stack was deployed from
+stored_variables.py  the secret variables that a stack keeps for its files
 strangers.py         tells apart the projects that share a stack by accident
 traefik.py           reads the labels of Traefik on services of compose files as routes
 traefik_forward_auth.py  reads its middleware that asks a login server

@@ -38,7 +38,16 @@ def add_databases(project: ComposeProject, apps: Mapping[str, AppSpec], notes: l
 
 
 def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[Note]:
-    """Yield a note for each PostgreSQL server that lacks `database`, and would be accepted with it."""
+    for name in list_plain_servers(apps, volumes):
+        yield Note(
+            f"services.{name}",
+            f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine, and its"
+            " backups go back to any second: see `hivemind help postgres`",
+        )
+
+
+def list_plain_servers(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[str]:
+    """Yield the name of each PostgreSQL server that lacks `database`, and would be accepted with it."""
     for name, app in apps.items():
         is_single = not app.is_global and app.most_replicas <= 1
         # A volume that the file does not declare is external, or that of a mount without a name.
@@ -46,15 +55,12 @@ def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]
             not mount.read_only and (mount.name not in volumes or volumes[mount.name].type == "local")
             for mount in app.volumes
         )
-        if app.database is None and is_single and has_data and _runs_server(app):
-            yield Note(
-                f"services.{name}",
-                f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine, and its"
-                " backups go back to any second: see `hivemind help postgres`",
-            )
+        if app.database is None and is_single and has_data and runs_postgres(app):
+            yield name
 
 
-def _runs_server(app: AppSpec) -> bool:
+def runs_postgres(app: AppSpec) -> bool:
+    """Return whether the app runs a server of a version that can be managed."""
     major = guess_major(app.image)
     if not _SERVER.fullmatch(repository(app.image).rpartition("/")[2]) or (major is not None and major < OLDEST_MAJOR):
         return False

@@ -23,11 +23,14 @@ from consensus.model.expansion import Allowance, TooLarge
 _WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
 
 
-def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}) -> ComposeAnswer:
+def read_project(
+    name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}, *, is_whole: bool = False
+) -> ComposeAnswer:
     """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
 
     `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
-    again. Its `folders` are the volumes that began as copies of the project's files.
+    again. Its `folders` are the volumes that began as copies of the project's files. `is_whole`: whether the project
+    has no files besides these.
     """
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
@@ -60,6 +63,7 @@ def read_project(name: str, files: ComposeFiles, present: Mapping[str, Collectio
         notes = [
             f"the folder of volume {volume} is empty at first; {_WAY_OUT}"
             for volume in sorted(created - set(present.get("volumes", ())))
+            if not is_whole
         ]
         secret = {item.get("file") for item in project.document.get("secrets", {}).values()}
         kept = {path: file for path, file in files.files.items() if str(root / path) not in secret}

@@ -1,4 +1,4 @@
-"""The variables that the files of a stack from git get."""
+"""The variables that the files of a stack get from git's settings and from secrets."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.stored_variables import load_variables
 from api.http.errors import Unavailable
 from consensus.model.expansion import TooLarge
 from consensus.model.pipeline_stack import PipelineStack
@@ -61,7 +62,12 @@ def read_variables(config: PipelineStack, open_secret: Callable[[str], bytes]) -
 
 
 def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
-    """Return the names and values of the secret variables of a stack from git; nothing for other namespaces.
+    """Return the names and values of a stack's secret variables; nothing for other namespaces. Raises ApiError."""
+    return [*_list_pipeline_variables(call, namespace), *load_variables(call, namespace).items()]
+
+
+def _list_pipeline_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
+    """Return the secret variables of a stack from git.
 
     The newest values come first. Older ones count, too: a run may have read them just before a change, and the history
     of a release has them.

@@ -8,6 +8,7 @@ from hivemind.client._async.addresses import AsyncAddressMethods
 from hivemind.client._async.app_requests import AsyncAppRequestMethods
 from hivemind.client._async.apps import AsyncAppMethods
 from hivemind.client._async.backups import AsyncBackupMethods
+from hivemind.client._async.catalog import AsyncCatalogMethods
 from hivemind.client._async.certificates import AsyncCertificateMethods
 from hivemind.client._async.cloud import AsyncCloudMethods
 from hivemind.client._async.cluster import AsyncClusterMethods
@@ -63,6 +64,7 @@ class AsyncNounMethods(
     AsyncDatabaseMethods,
     AsyncSecretMethods,
     AsyncConfigFileMethods,
+    AsyncCatalogMethods,
     AsyncCertificateMethods,
     AsyncDomainMethods,
     AsyncAddressMethods,

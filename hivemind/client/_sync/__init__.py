@@ -12,6 +12,7 @@ access.py            access
 addresses.py         floating addresses
 apps.py              apps; app_requests.py: the requests to their domains
 backups.py           backups
+catalog.py           the catalogue of templates
 certificates.py      certificates of domains
 cluster.py           the cluster
 config_files.py      config files

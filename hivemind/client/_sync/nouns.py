@@ -8,6 +8,7 @@ from hivemind.client._sync.addresses import SyncAddressMethods
 from hivemind.client._sync.app_requests import SyncAppRequestMethods
 from hivemind.client._sync.apps import SyncAppMethods
 from hivemind.client._sync.backups import SyncBackupMethods
+from hivemind.client._sync.catalog import SyncCatalogMethods
 from hivemind.client._sync.certificates import SyncCertificateMethods
 from hivemind.client._sync.cloud import SyncCloudMethods
 from hivemind.client._sync.cluster import SyncClusterMethods
@@ -63,6 +64,7 @@ class SyncNounMethods(
     SyncDatabaseMethods,
     SyncSecretMethods,
     SyncConfigFileMethods,
+    SyncCatalogMethods,
     SyncCertificateMethods,
     SyncDomainMethods,
     SyncAddressMethods,

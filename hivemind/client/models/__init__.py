@@ -11,6 +11,7 @@ apps           containers, apps and deployments
 auth           auth
 backups        scheduled backups of volumes
 batch          several operations in one request
+catalog        the catalogue of templates
 certificates   certificates
 cloud          cloud providers, and machines there
 cluster        cluster
@@ -116,6 +117,18 @@ from hivemind.client.models.batch import (
     Operation,
     OperationError,
     OperationResult,
+)
+from hivemind.client.models.catalog import (
+    CatalogSource,
+    CatalogSources,
+    Installation,
+    Template,
+    TemplateDetail,
+    TemplateLogin,
+    Templates,
+    TemplateStack,
+    TemplateStacks,
+    TemplateVariable,
 )
 from hivemind.client.models.certificates import (
     Certificate,
@@ -347,6 +360,8 @@ __all__ = [
     "BackupStarted",
     "Capability",
     "CaseCounts",
+    "CatalogSource",
+    "CatalogSources",
     "Certificate",
     "CertificateDetail",
     "ClosedPorts",
@@ -414,6 +429,7 @@ __all__ = [
     "ImagePulled",
     "ImageScan",
     "ImagesPruned",
+    "Installation",
     "InstanceType",
     "Job",
     "JobAnswer",
@@ -515,6 +531,13 @@ __all__ = [
     "Survival",
     "SyncReport",
     "Taint",
+    "Template",
+    "TemplateDetail",
+    "TemplateLogin",
+    "TemplateStack",
+    "TemplateStacks",
+    "TemplateVariable",
+    "Templates",
     "Tenant",
     "TenantDetail",
     "TenantMessage",

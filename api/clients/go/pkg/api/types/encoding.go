@@ -1046,6 +1046,18 @@ func (c ConfigFile) MarshalJSON() ([]byte, error) {
 	return marshal(plain(c), c.rest)
 }
 
+// UnmarshalJSON keeps the fields that CatalogSource lacks.
+func (c *CatalogSource) UnmarshalJSON(data []byte) error {
+	type plain CatalogSource
+	return unmarshal(data, (*plain)(c), &c.rest)
+}
+
+// MarshalJSON adds the fields that CatalogSource lacks.
+func (c CatalogSource) MarshalJSON() ([]byte, error) {
+	type plain CatalogSource
+	return marshal(plain(c), c.rest)
+}
+
 // UnmarshalJSON keeps the fields that Certificate lacks.
 func (c *Certificate) UnmarshalJSON(data []byte) error {
 	type plain Certificate

@@ -1,0 +1,18 @@
+"""The catalogue: the templates of Coolify and Dokploy, read as compose projects and deployed as ordinary stacks.
+
+Only `model` is imported before the first request for the catalogue.
+
+model.py        the requests and answers
+folders.py      finds the templates in a folder
+sources.py      fetches the collections, and keeps their templates in memory
+templates.py    a template, and the choice of its reader
+coolify.py      reads a template of Coolify
+dokploy.py      reads a template of Dokploy
+values.py       the passwords, domains and settings of an installation
+layout.py       the compose project that a reader makes, and its files
+protection.py   copies, managed databases and backups for the project
+wishes.py       what the apps want of their machines, and how to log in to them
+merging.py      carries the changes between two versions of a template over to a user's files
+records.py      what a stack remembers of its template
+installing.py   plans and deploys a template
+"""

@@ -1,0 +1,184 @@
+"""Reads a template of Coolify: a compose file with a header of comments, and variables whose names generate values.
+
+Source: ``bootstrap/helpers/{parsers,shared,services}.php`` in coollabsio/coolify.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Any
+
+from api.formats.catalog.layout import About, Layout, list_pairs, map_texts, split_mount
+from api.formats.catalog.values import (
+    CENTURY_S,
+    LETTERS,
+    Values,
+    make_base64,
+    make_hex,
+    make_text,
+    make_user,
+    sign_token,
+)
+
+_DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
+_USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
+_SYMBOLS = LETTERS + "!#%*+-=?^_~"
+"""Coolify's has more, such as quotes, which break the commands that templates put passwords in."""
+_SECRETS: Mapping[str, Callable[[], str]] = {
+    **{f"BASE64_{size}": partial(make_text, size) for size in (32, 64, 128)},
+    **{f"REALBASE64_{size}": partial(make_base64, size) for size in (32, 64, 128)},
+    **{f"HEX_{size}": partial(make_hex, size) for size in (32, 64, 128)},
+    "PASSWORD_64": partial(make_text, 64),
+    "PASSWORDWITHSYMBOLS_64": lambda: f"aA1-{make_text(60, _SYMBOLS)}",
+    "PASSWORDWITHSYMBOLS": lambda: f"aA1-{make_text(28, _SYMBOLS)}",
+    "PASSWORD": partial(make_text, 32),
+    "BASE64": partial(make_text, 32),
+    "REALBASE64": partial(make_base64, 32),
+}
+"""By the word after ``SERVICE_``; the longer words first. ``BASE64`` means letters and digits."""
+_ROLES = {"SUPABASEANON": "anon", "SUPABASESERVICE": "service_role"}
+_KEEPS_PATH = ("appwrite", "appwrite-console", "appwrite-realtime")
+"""The services that get the whole path of their routes. Coolify has this list, too."""
+
+
+def describe(text: str) -> About:
+    header = _read_header(text)
+    return About(
+        description=header.get("slogan", ""),
+        category=header.get("category", "").partition(",")[0],
+        tags=header.get("tags", "").split(","),
+        website=header.get("documentation", ""),
+        is_ignored=header.get("ignore", "").lower() == "true",
+    )
+
+
+def lay_out(name: str, text: str, values: Values) -> Layout:
+    """Return the project of the file `name`. Raises BrokenTemplate."""
+    layout = Layout(name, text)
+    for key, service in layout.services.items():
+        # Services that only prepare something are left out of Coolify's health.
+        service.setdefault("restart", "no" if service.pop("exclude_from_hc", "") == "true" else "unless-stopped")
+        service.setdefault("env_file", ".env")
+        service["volumes"] = [_lay_out_mount(layout, mount) for mount in layout.list_items(key, "volumes")]
+    addresses = _add_routes(layout, values, _read_header(text).get("port", "").partition(",")[0])
+    defaults, required = _find_uses(layout)
+    for variable, default in defaults.items():
+        if domain := _DOMAIN.fullmatch(variable):
+            address = addresses.get(_name_domain(domain)) or _name_host(values, _name_domain(domain), not addresses)
+            layout.variables[variable] = f"https://{address}" if domain["kind"] == "URL" else address
+        elif (made := _generate(variable, layout, values)) is not None:
+            layout.variables[variable] = made
+        elif value := values.choose(variable, default or "", is_required=variable in required and not default):
+            layout.variables[variable] = value
+        elif default is not None:
+            layout.variables[variable] = ""
+    return layout
+
+
+def _read_header(text: str) -> dict[str, str]:
+    lines = re.findall(r"^#[ \t]*(\w+):(.*)", text.partition("\nservices:")[0], re.MULTILINE)
+    return {key.lower(): value.strip() for key, value in reversed(lines)}
+
+
+def _lay_out_mount(layout: Layout, mount: Any) -> Any:
+    """Return a mount as compose has it. Its file or its volume is added to `layout`."""
+    source, target, mode = split_mount(mount)
+    if isinstance(mount, dict) and mount.get("content") is not None:
+        # Coolify writes a file with an absolute path to the server. Here it stays in the project.
+        source = layout.add_file(source, str(mount["content"]), is_executable=True)
+    elif re.fullmatch(r"\w[\w./-]*|\$\{COOLIFY_VOLUME_\w+\}", source):
+        if source not in layout.volumes:
+            source = re.sub(r"[^a-z0-9]+", "-", source.lower()).strip("-")
+            layout.volumes.setdefault(source, None)
+    elif not source:
+        return mount
+    return f"{source}:{target}{f':{mode}' if mode else ''}"
+
+
+def _add_routes(layout: Layout, values: Values, usual_port: str) -> dict[str, str]:
+    """Add a route for each variable of a domain that a service sets. Returns the domains with their paths, by name."""
+    declared = list(_take_declarations(layout))
+    # The app itself has the port of the header. Other services may name its variable only to learn the address.
+    declared.sort(key=lambda each: (not each[1]["port"], each[1]["port"] != usual_port))
+    fitting = (domain for _, domain, _ in declared if domain["port"] in (usual_port, None) or not usual_port)
+    main = next(map(_name_domain, (*fitting, *(each[1] for each in declared))), "")
+    addresses: dict[str, str] = {}
+    for service, domain, path in declared:
+        name, exposed = _name_domain(domain), layout.list_items(service, "expose")
+        host = _name_host(values, name, name == main)
+        port = domain["port"] or usual_port or (str(exposed[0]) if exposed else "80")
+        layout.add_route(service, host, port, path, strips=service not in _KEEPS_PATH)
+        address = host + path.rstrip("/")
+        addresses[name] = min(addresses.get(name, address), address, key=len)
+    return addresses
+
+
+def _take_declarations(layout: Layout) -> Iterator[tuple[str, re.Match[str], str]]:
+    """Yield each service that sets the variable of a domain, that variable and the path. It gets the address."""
+    for name, service in layout.services.items():
+        pairs = dict(list_pairs(service.get("environment"), f"services.{name}.environment"))
+        for key, value in list(pairs.items()):
+            if domain := _DOMAIN.fullmatch(key):
+                yield name, domain, value if value and value.startswith("/") else ""
+                if not value or value.startswith("/"):
+                    del pairs[key]
+                    pairs[key.replace("-", "_")] = f"${{{key.replace('-', '_')}}}"
+        if pairs:
+            service["environment"] = pairs
+
+
+def _name_domain(domain: re.Match[str]) -> str:
+    return domain["name"].upper().replace("-", "_")
+
+
+def _name_host(values: Values, name: str, is_main: bool) -> str:
+    return values.name_host(f"SERVICE_FQDN_{name}", "" if is_main else name)
+
+
+def _find_uses(layout: Layout) -> tuple[dict[str, str | None], set[str]]:
+    """Return the default of each variable, which holds wherever it is used, and the required variables.
+
+    The default is None if compose has to find it.
+    """
+    defaults: dict[str, str | None] = {}
+    required: set[str] = set()
+
+    def scan(text: str) -> str:
+        for braced, operator, word, bare in _USE.findall(text):
+            name, is_whole = braced or bare, word.endswith("}")
+            if operator == "?":
+                required.add(name)
+                # A sentence is compose's message, and a single word Coolify's suggestion.
+                word = "" if " " in word.strip() else word
+            if operator in ("-", "+") and not (operator == "-" and is_whole and "{" not in word):
+                defaults[name] = defaults.get(name) or None
+            elif name and not defaults.get(name):
+                defaults[name] = word.removesuffix("}") or defaults.get(name, "")
+        return text
+
+    map_texts(layout.document, scan)
+    for name, service in layout.services.items():
+        for key, value in list_pairs(service.get("environment"), f"services.{name}.environment"):
+            if value is None and re.fullmatch(r"\w+", key, re.ASCII):
+                defaults.setdefault(key, None)
+    return defaults, required
+
+
+def _generate(variable: str, layout: Layout, values: Values) -> str | None:
+    """Return the text for a variable such as ``SERVICE_PASSWORD_DB``; None if its name generates nothing."""
+    if not variable.startswith("SERVICE_"):
+        return None
+    rest = variable.removeprefix("SERVICE_")
+    word, _, name = rest.partition("_")
+    if word == "NAME":
+        return next((each for each in layout.services if re.sub(r"\W", "_", each).upper() == name), None)
+    if word in ("USER", "LOWERCASEUSER"):
+        return values.generate(variable, partial(make_user, 16), is_secret=False)
+    if word in _ROLES:
+        key, now_s = values.reveal(_generate("SERVICE_PASSWORD_JWT", layout, values) or ""), int(values.now_s)
+        claims = {"iss": "supabase", "iat": now_s, "exp": now_s + CENTURY_S, "role": _ROLES[word]}
+        return values.generate(variable, partial(sign_token, claims, key))
+    make = next((make for kind, make in _SECRETS.items() if f"{rest}_".startswith(f"{kind}_")), None)
+    return None if make is None else values.generate(variable, make)

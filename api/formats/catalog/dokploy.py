@@ -1,0 +1,268 @@
+"""Reads a template of Dokploy: a compose file, and ``template.toml`` with its variables, domains and files.
+
+Source: ``packages/server/src/templates`` in Dokploy/dokploy.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import tomllib
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
+from functools import partial
+from itertools import count
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from api.formats.catalog.folders import COMPOSE, INSTRUCTIONS, META, SETTINGS
+from api.formats.catalog.layout import About, BrokenTemplate, Layout, expect, map_texts
+from api.formats.catalog.values import (
+    CENTURY_S,
+    LOWERCASE,
+    Values,
+    make_base64,
+    make_hex,
+    make_text,
+    make_user,
+    sign_token,
+)
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.interpolation import interpolate
+from consensus.model.expansion import Allowance, check_depth
+
+_USE = re.compile(r"\$\{([^{}]+)\}")
+_SIZED: Mapping[str, tuple[Callable[[int], str], int]] = {
+    "password": (partial(make_text, alphabet=LOWERCASE), 16),
+    "base64": (make_base64, 32),
+    "hash": (make_hex, 8),
+}
+"""The helpers that take a size, with its default."""
+_LONGEST = 4096
+
+
+class _Meta(Struct, frozen=True):
+    name: str = ""
+    description: str = ""
+    links: dict[str, str | None] = {}
+    tags: list[str] = []
+
+
+class _Domain(Struct, frozen=True, rename="camel"):
+    service_name: str = ""
+    port: int | str = 80
+    host: str = "${domain}"
+    path: str = ""
+    strip_path: bool = False
+
+
+class _Mount(Struct, frozen=True, rename="camel"):
+    file_path: str = ""
+    content: str = ""
+
+
+class _Config(Struct, frozen=True):
+    domains: list[_Domain] = []
+    env: dict[str, Any] | list[Any] = []
+    mounts: list[_Mount] | dict[str, Any] = []
+
+
+class _Settings(Struct, frozen=True):
+    variables: dict[str, Any] = {}
+    config: _Config = msgspec.field(default_factory=_Config)
+
+
+def describe(files: Mapping[str, str]) -> About:
+    """Raises BrokenTemplate."""
+    try:
+        meta = msgspec.json.decode(files.get(META, "{}"), type=_Meta)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise BrokenTemplate(f"{META}: {error}") from None
+    return About(
+        title=meta.name,
+        description=meta.description,
+        category=next((tag for tag in meta.tags if tag not in ("self-hosted", "open-source")), ""),
+        tags=meta.tags,
+        website=meta.links.get("docs") or meta.links.get("website") or meta.links.get("github") or "",
+        instructions=files.get(INSTRUCTIONS, ""),
+    )
+
+
+def lay_out(files: Mapping[str, str], values: Values) -> Layout:
+    """Return the project of a template's `files`. Raises BrokenTemplate and TooLarge."""
+    if COMPOSE not in files:
+        raise BrokenTemplate(f"expected {COMPOSE} beside {SETTINGS}")
+    settings, layout = _read_settings(files[SETTINGS]), Layout(COMPOSE, files[COMPOSE])
+    config, filler = settings.config, _Filler(settings.variables, values)
+    # The first domain that is generated is the app's own.
+    for domain in sorted(config.domains, key=lambda each: each.host != "${main_domain}"):
+        if domain.service_name in layout.services:
+            name = f"{domain.service_name}_domain"
+            host, port, path = (filler.fill(str(each), name) for each in (domain.host, domain.port, domain.path))
+            layout.add_route(domain.service_name, host, port, path, strips=domain.strip_path)
+    for name, text in _list_variables(config.env):
+        value = filler.fill(text, name) if _USE.search(text) else values.choose(name, text)
+        layout.variables[name] = _read_value(value, layout.variables)
+    for mount in config.mounts if isinstance(config.mounts, list) else ():
+        if mount.file_path:
+            path = filler.fill(mount.file_path, "file")
+            layout.add_file(f"files/{path}", filler.fill(mount.content, path))
+    _add_others(layout, values)
+    layout.document.update(map_texts({key: layout.document.get(key) for key in ("configs", "secrets")}, _move_path))
+    layout.change_texts(lambda text: _require_https(_move_path(text), layout, values))
+    return layout
+
+
+def _read_settings(text: str) -> _Settings:
+    # Dokploy's parser is more lenient: it takes unknown escapes, and `mounts` both as an empty list and as tables.
+    lenient = re.sub(r"\\\\|\\(?=[${])", r"\\\\", text).replace("\nmounts = []\n", "\n\n")
+    for each in (text, lenient):
+        try:
+            return expect(tomllib.loads(each), _Settings, SETTINGS)
+        except (ValueError, RecursionError) as error:
+            problem = str(error)
+    raise BrokenTemplate(f"{SETTINGS}: {problem}")
+
+
+def _spell(value: Any) -> str:
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def _list_variables(env: dict[str, Any] | list[Any]) -> Iterator[tuple[str, str]]:
+    for item in [env] if isinstance(env, dict) else env:
+        lines = [f"{key}={_spell(value)}" for key, value in item.items()] if isinstance(item, dict) else [_spell(item)]
+        for line in lines:
+            if found := re.fullmatch(r"\s*([\w.-]+)\s*=(.*)", line, re.DOTALL | re.ASCII):
+                yield found[1], found[2].strip()
+
+
+def _read_value(text: str, earlier: Mapping[str, str]) -> str:
+    """Return a value as docker compose reads it from the ``.env`` that Dokploy writes."""
+    if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
+        text = text[1:-1]
+    try:
+        return interpolate(text, earlier) if "${" in text else text
+    except ComposeError:
+        return text
+
+
+def _add_others(layout: Layout, values: Values) -> None:
+    """Offer the variables that only the compose file names."""
+
+    def scan(text: str) -> str:
+        for name, operator, word in re.findall(r"(?<!\$)\$\{([A-Za-z_]\w*)(?::?([-?])([^${}]*))?", text, re.ASCII):
+            if (
+                not layout.variables.get(name)
+                if operator == "?"
+                else name not in (*layout.variables, *values.variables)
+            ):
+                default = word if operator == "-" else ""
+                if (value := values.choose(name, default, is_required=operator == "?")) != default:
+                    layout.variables[name] = value
+        return text
+
+    layout.variables.setdefault("APP_NAME", values.stack)
+    map_texts(layout.document, scan)
+
+
+def _move_path(text: str) -> str:
+    """Dokploy has the files beside the project's folder, where an exported stack cannot have them."""
+    return text[1:] if text.startswith("../files") else text
+
+
+def _require_https(text: str, layout: Layout, values: Values) -> str:
+    """Dokploy serves plain HTTP at first. An app that believes so links to addresses which browsers block."""
+
+    def change(found: re.Match[str]) -> str:
+        host = layout.variables.get(found[1] or found[2] or "", found[3])
+        return f"https{found[0][4:]}" if host in values.hosts else found[0]
+
+    return re.sub(r"http://(?:\$\{(\w+)(?::?-[^${}]*)?\}|\$(\w++)|([\w.-]++))(?!:)", change, text)
+
+
+class _Filler:
+    """Replaces the variables and helpers of Dokploy in texts. Other names stay."""
+
+    def __init__(self, variables: Mapping[str, Any], values: Values) -> None:
+        self._declared = {name: _spell(value) for name, value in variables.items()}
+        self._values = values
+        self._known: dict[str, str] = {}
+        self._allowance = Allowance("variables")
+        self._main = ""
+
+    def fill(self, text: str, owner: str, depth: int = 0) -> str:
+        """`owner` names the values that the helpers in `text` generate, so that the next installation finds them."""
+        check_depth(depth)
+        numbers = count(1)
+
+        def replace(found: re.Match[str]) -> str:
+            def name() -> str:
+                return owner if (number := next(numbers)) == 1 else f"{owner}_{number}"
+
+            # Dokploy prefers the helper. But a template that declares `password` means one value in all places.
+            is_variable = found[1] in self._declared and not (depth and found[1] == owner)
+            value = self._resolve(found[1], depth) if is_variable else self._generate(found[1], name, depth)
+            return self._allowance.spend_text(found[0] if value is None else value)
+
+        return _USE.sub(replace, text)
+
+    def _resolve(self, name: str, depth: int) -> str:
+        if name not in self._known:
+            text = self._declared[name]
+            # A variable in a circle stays as it is written.
+            self._known[name] = f"${{{name}}}"
+            self._known[name] = self.fill(text, name, depth + 1) if "${" in text else self._values.choose(name, text)
+        return self._known[name]
+
+    def _generate(self, helper: str, name: Callable[[], str], depth: int) -> str | None:
+        kind, _, argument = helper.partition(":")
+        values, is_size = self._values, re.fullmatch("[0-9]{1,9}", argument) is not None
+        if helper == "domain":
+            variable = name()
+            self._main = self._main or variable
+            label = re.sub(r"(?i)_?(domain|host|url)_?", "", variable) or "app"
+            return values.name_host(variable, "" if variable == self._main else label)
+        if is_size and kind in (*_SIZED, "jwt") and int(argument) > _LONGEST:
+            raise BrokenTemplate(f"{SETTINGS}: ${{{helper}}}: expected a size of at most {_LONGEST}")
+        if kind in _SIZED:
+            make, usual = _SIZED[kind]
+            return values.generate(name(), partial(make, (is_size and int(argument)) or usual))
+        if kind == "jwt":
+            make_token = partial(make_hex, 2 * int(argument)) if is_size else self._prepare_token(argument, depth)
+            return values.generate(name(), make_token)
+        if helper == "uuid":
+            return values.generate(name(), lambda: str(uuid.uuid4()))
+        if kind in ("timestamps", "timestampms") and argument:
+            return str(_parse_time(argument) * (1 if kind == "timestamps" else 1000))
+        plain: Mapping[str, Callable[[], str]] = {
+            "timestamps": lambda: str(int(values.now_s)),
+            **dict.fromkeys(("timestamp", "timestampms"), lambda: str(int(values.now_s * 1000))),
+            "randomPort": lambda: str(20000 + secrets.randbelow(10000)),
+            "username": partial(make_user, 12),
+            # Dokploy makes one up at a real provider, where a stranger may get the mail that resets the password.
+            "email": lambda: f"admin@{values.domain or 'example.com'}",
+        }
+        return values.generate(name(), plain[helper], is_secret=False) if helper in plain else None
+
+    def _prepare_token(self, argument: str, depth: int) -> Callable[[], str]:
+        """`argument` is empty, or the key and then the claims, each as a variable or as itself."""
+        names = (*argument.split(":"), "")[:2]
+        key, text = (self._values.reveal(self._resolve(n, depth)) if n in self._declared else n for n in names)
+        try:
+            claims = msgspec.json.decode(text, type=dict[str, Any])
+        except (msgspec.DecodeError, RecursionError):
+            claims = {}  # As Dokploy does.
+        now_s = int(self._values.now_s)
+        usual = {"iss": "dokploy", "iat": now_s, "exp": now_s + CENTURY_S}
+        return partial(sign_token, usual | claims, key or make_hex(64))
+
+
+def _parse_time(text: str) -> int:
+    try:
+        time = datetime.fromisoformat(text)
+        return int((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp())
+    except (ValueError, OverflowError):
+        raise BrokenTemplate(f"{SETTINGS}: expected a time such as 2030-01-01T00:00:00Z, got {text!r}") from None

@@ -1,0 +1,259 @@
+"""Plans and deploys a template."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+import trio
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from api.dispatch.call import Call
+from api.formats.apply.wanted import Wanted
+from api.formats.catalog.layout import BrokenTemplate
+from api.formats.catalog.merging import describe_changes, merge_files
+from api.formats.catalog.model import (
+    InstallationAnswer,
+    TemplateDetail,
+    TemplateInstallBody,
+    TemplateLogin,
+    TemplateStack,
+    TemplateStacksAnswer,
+)
+from api.formats.catalog.protection import add_protection, can_protect, describe_protection, plan_backups
+from api.formats.catalog.records import Record, Version, load_record, mark_files, plan_record
+from api.formats.catalog.sources import Catalog, list_sources
+from api.formats.catalog.templates import Template, list_templates
+from api.formats.catalog.values import Values
+from api.formats.catalog.wishes import list_logins, list_wants
+from api.formats.compose.deploying import StackBody, deploy_project, list_present, translate_stack
+from api.formats.compose.files import ComposeAnswer, ComposeFiles
+from api.formats.compose.reading import read_project
+from api.formats.compose.stored_files import load_files
+from api.formats.compose.stored_variables import load_variables, plan_variables
+from api.formats.helm.releases import SEE_VALUES
+from api.http.errors import ApiError, Conflict, InvalidRequest, translate_refusal
+from api.views.stack import apps_by_stack, list_stack_names
+from consensus.log.features import CATALOG
+from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
+from consensus.model.namespace import name_from
+from consensus.model.secret_references import REFERENCE
+from consensus.outcomes import refuse_level
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.rights.access import SEE_ENV
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_SENT = "folder"
+"""The source of a template that came with the request."""
+
+
+class _Project(Struct, frozen=True):
+    """Files that were read, with their objects."""
+
+    read: ComposeAnswer
+    wanted: Wanted
+
+
+async def describe_template(call: Call, template: Template) -> TemplateDetail:
+    source = next((each for each in list_sources(call) if each.name == template.item.source), None)
+    url, commit = ("", "") if source is None else (source.url, source.commit)
+    detail = TemplateDetail(**asdict(template.item), source_url=url, commit=commit, instructions=template.instructions)
+    stack = _name_stack(template)
+    values = Values(stack, "", call.now_s)
+    try:
+        files = await trio.to_thread.run_sync(partial(_make_files, call.state, template, values, protects=False))
+        wanted = (await trio.to_thread.run_sync(_read, call.state, stack, files, {})).wanted
+    except InvalidRequest as error:
+        return replace(detail, problem=error.message.removeprefix(f"template {template.item.id}: "))
+    return replace(
+        detail,
+        problem="; ".join(map(str, wanted.refusals)),
+        needs_domain=bool(values.hosts),
+        variables=list(values.variables.values()),
+        images={name: app.image for name, app in wanted.apps.items()},
+        wants=list_wants(call.state, stack, wanted),
+    )
+
+
+async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
+    """Deploy a template with the rights of the user. Raises ApiError."""
+    if body.name is not None:
+        call.identity.authorise_in(SEE_ENV, body.name)
+    if call.state.feature_level < CATALOG:
+        raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
+    template, stack, record = await _choose(call, body)
+    own = await _load_own_files(call, stack, record)
+    record = record or Record(template=template.item.id)
+    domain = record.domain if body.domain is None else _check_domain(body.domain)
+    stored, state = load_variables(call, stack), call.state
+    values = Values(stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored)
+    protect = record.protect if body.protect is None else body.protect
+    protect = (can_protect(state, stack) or None) if protect is None else protect
+    new = await trio.to_thread.run_sync(partial(_make_files, state, template, values, protects=bool(protect)))
+    _check_values(body.values, values)
+    answer = InstallationAnswer(
+        name=stack, message="Nothing was changed", template=template.item, revision=template.revision
+    )
+    if missing := values.missing:
+        if body.dry_run:
+            return replace(answer, missing=missing)
+        fields = (each.name if each.name == "domain" else f"values.{each.name}" for each in missing)
+        raise InvalidRequest(f"{', '.join(fields)}: required by template {template.item.id}")
+
+    files, notes, base = new, list(_warn_of_new_values(values, record, stored)), record.find_version(own)
+    if own is not None and base is not None:
+        files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
+        notes += conflicts
+    project = await trio.to_thread.run_sync(_read, state, stack, files, list_present(state, stack))
+    backups, on_backups = plan_backups(state, stack, project.wanted, body.backups) if body.backups else ({}, [])
+    changed = Record(
+        template=template.item.id, domain=domain, values=values.plain, protect=protect, versions=record.versions
+    )
+    more = {
+        **plan_variables(call, stack, values.secret),
+        **plan_record(call, stack, changed.add_version(Version(template.revision, new))),
+        **backups,
+    }
+    order = StackBody(compose=project.read.compose, source=project.read.source, dry_run=body.dry_run, stage=body.stage)
+    done = await deploy_project(call, stack, order, list(values.secret.items()), more)
+    # The values of a plan for a new stack are thrown away.
+    known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
+    routes = [route for app in project.wanted.apps.values() for route in app.routes]
+    return replace(
+        answer,
+        message=answer.message if body.dry_run else "Template installed successfully",
+        addresses=sorted({each.address for each in routes}, key=lambda text: (f"//{domain}/" not in text, len(text))),
+        logins=list(_describe_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
+        instructions=template.instructions,
+        wants=list_wants(state, stack, project.wanted),
+        protection=[*describe_protection(project.wanted, is_declined=protect is False), *on_backups],
+        diff="" if own is None else await trio.to_thread.run_sync(describe_changes, own, files),
+        objects=done.objects,
+        warnings=[*notes, *project.read.warnings, *done.warnings],
+        deferred=done.deferred,
+        checkpoint=done.checkpoint,
+    )
+
+
+async def list_installed(call: Call) -> TemplateStacksAnswer:
+    """Return the stacks from templates that the user may deploy."""
+    templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
+    offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
+    for name in filter(call.identity.reach(SEE_ENV).holds, list_stack_names(call.state)):
+        try:
+            if (record := load_record(call, name)) is None:
+                continue
+            version, template = record.find_version(await load_files(call, name)), offered.get(record.template)
+        except ApiError as error:
+            warnings.append(f"stack {name}: {error.message}")
+            continue
+        is_outdated = None if template is None or version is None else version.revision != template.revision
+        stacks.append(TemplateStack(name=name, template=record.template, domain=record.domain, is_outdated=is_outdated))
+    return TemplateStacksAnswer(stacks, warnings)
+
+
+async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:
+    """Return the template, the name of the stack, and its record. Raises ApiError."""
+    if (body.template_files is None) == (body.template is None):
+        raise InvalidRequest("template: expected either the name of a template or `template_files`")
+    catalog = call.services.get_shared(Catalog)
+    if body.template_files is None:
+        template = await catalog.find_template(call, body.template or "")
+    else:
+        sent = await trio.to_thread.run_sync(list_templates, _SENT, body.template_files)
+        if len(sent) != 1:
+            raise InvalidRequest(
+                f"template_files: expected one template, NAME.yaml or NAME/template.toml, got {len(sent)}"
+            )
+        template = sent[0]
+    stack = body.name or _name_stack(template)
+    call.identity.authorise_in(SEE_ENV, stack)
+    record = load_record(call, stack)
+    if record is not None and record.template != template.item.id:
+        source, _, name = record.template.partition("/")
+        if body.template == name and source != _SENT:
+            # Another source may have got a template of that name since.
+            template = await catalog.find_template(call, record.template)
+        elif name != template.item.name or _SENT not in (source, template.item.source):
+            if _has_content(call.state, stack):
+                raise Conflict(f"name: stack {stack!r} or its data is from template {record.template}: take another")
+            record = None
+    if body.revision not in (None, template.revision):
+        raise Conflict(f"revision: template {template.item.id} has changed since the plan")
+    return template, stack, record
+
+
+async def _load_own_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
+    """Return the files of the stack; None if it does not exist. Raises Conflict if an install must not change it."""
+    if record is None and _has_content(call.state, stack):
+        raise Conflict(f"name: namespace {stack!r} has apps or volumes that are not from a template: take another")
+    if find_stack_pipeline(call.state, stack) is not None:
+        raise Conflict(f"name: stack {stack!r} follows a repository, so change it there, or detach it first")
+    own = await load_files(call, stack)
+    if own is None and stack in apps_by_stack(call.state):
+        raise Conflict(f"name: the last deploy of stack {stack!r} came without its files, so its changes would be lost")
+    return own
+
+
+def _has_content(state: State, stack: str) -> bool:
+    return any(list_keys(state, table, stack) for table in ("apps", "volumes"))
+
+
+def _name_stack(template: Template) -> str:
+    return name_from(re.sub(r"[^a-z0-9_]+", "-", template.item.name.lower()))
+
+
+def _check_domain(text: str) -> str:
+    try:
+        domain = valid_domain(ascii_domain(text))
+    except ValueError:
+        domain = WILDCARD
+    if domain.startswith(WILDCARD):
+        raise InvalidRequest(f"domain: expected one such as blog.example.com, without scheme and path, got {text!r}")
+    return domain
+
+
+def _check_values(given: Mapping[str, str], values: Values) -> None:
+    for name, value in given.items():
+        if name not in values.variables:
+            similar = difflib.get_close_matches(name, values.variables, 3)
+            hint = f"; similar ones are {', '.join(similar)}" if similar else ""
+            raise InvalidRequest(f"values.{name}: the template has no such variable{hint}")
+        if "\0" in value:
+            raise InvalidRequest(f"values.{name}: expected text without NUL")
+
+
+def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str]) -> Iterator[str]:
+    before, after = {**record.values, **stored}, {**values.plain, **values.secret}
+    for name, variable in values.variables.items():
+        if variable.is_generated and name in before and before[name] != after[name]:
+            yield f"{name} changes, but a program that has stored it at its first start, as databases do, keeps the old"
+
+
+def _make_files(state: State, template: Template, values: Values, *, protects: bool) -> ComposeFiles:
+    """Return the template's files. This blocks. Raises InvalidRequest."""
+    try:
+        layout = template.lay_out(values)
+        # Also without protection, so that an error names the template.
+        wanted = _read(state, values.stack, layout.write(), {}).wanted
+        if protects:
+            add_protection(layout, wanted)
+    except (BrokenTemplate, InvalidRequest) as error:
+        raise InvalidRequest(f"template {template.item.id}: {str(error).removeprefix('file: ')}") from None
+    return mark_files(layout.write(), template.item.id)
+
+
+def _read(state: State, stack: str, files: ComposeFiles, present: Mapping[str, set[str]]) -> _Project:
+    read = read_project(stack, files, present, is_whole=True)
+    return _Project(read, translate_stack(state, read.compose, stack))
+
+
+def _describe_logins(call: Call, wanted: Wanted, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:
+    may_read = call.identity.reach(SEE_VALUES).holds(known.stack)
+    for service, name, text in list_logins(wanted):
+        value = known.reveal(text) if may_read else text
+        yield TemplateLogin(service, name, value if is_made and not REFERENCE.search(value) else None)

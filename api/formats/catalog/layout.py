@@ -1,0 +1,195 @@
+"""The compose project that a reader makes of a template, and its files."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, TypeVar
+
+import msgspec
+import yaml
+from msgspec import Struct
+
+from api.formats.compose.files import ComposeFiles, LocalFile
+from api.formats.compose.loader.documents import parse_documents
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.routes import EXTENSION
+from api.formats.compose.stored_variables import write_variables
+
+T = TypeVar("T")
+Service = dict[str, Any]
+_BARE = re.compile(r"true|false|0|[1-9][0-9]{0,8}")
+"""Texts that need no quotes, since docker compose reads them as it would with them."""
+
+
+class BrokenTemplate(Exception):
+    """The template cannot be made a compose project; the text says why."""
+
+
+class About(Struct, frozen=True, kw_only=True):
+    """What a template says of itself. `is_ignored`: whether its own platform does not offer it."""
+
+    title: str = ""
+    description: str = ""
+    category: str = ""
+    tags: list[str] = []
+    website: str = ""
+    instructions: str = ""
+    is_ignored: bool = False
+
+
+class Layout:
+    """A project in the making. Methods raise BrokenTemplate.
+
+    Attributes:
+        document: the compose file, with `services` and `volumes`.
+        variables: those of ``.env``.
+    """
+
+    def __init__(self, name: str, text: str) -> None:
+        try:
+            documents = parse_documents(text.encode())
+        except ComposeError as error:
+            raise BrokenTemplate(f"{name}: {error}") from None
+        self.document: dict[str, Any] = map_texts(documents[0] if documents else {}, str)
+        for obsolete in ("version", "name"):
+            self.document.pop(obsolete, None)
+        self.services = self.document["services"] = expect(
+            self.document.get("services"), dict[str, Service], "services"
+        )
+        self.volumes = self.document["volumes"] = expect(self.document.get("volumes") or {}, dict[str, Any], "volumes")
+        self.variables: dict[str, str] = {}
+        self._files: dict[str, LocalFile] = {}
+        self._routed: set[tuple[str, str]] = set()
+
+    def list_items(self, service: str, key: str) -> list[Any]:
+        """Return a list in the settings of a service."""
+        return expect(self.services[service].get(key) or [], list[Any], f"services.{service}.{key}")
+
+    def get_extension(self, service: str = "") -> dict[str, Any]:
+        """Return `x-hivemind` of a service or of the project, for changes."""
+        owner = self.services[service] if service else self.document
+        owner[EXTENSION] = extension = expect(owner.get(EXTENSION) or {}, dict[str, Any], EXTENSION)
+        return extension
+
+    def add_file(self, path: str, content: str, *, is_executable: bool = False) -> str:
+        """Put a file below the project's folder, also if `path` leads out of it. Returns its path there."""
+        name = _confine(path)
+        if name in ("", ".env", "compose.yaml") or "\0" in name:
+            raise BrokenTemplate(f"expected the path of a file besides the project's own, got {path!r}")
+        self._files[name] = LocalFile(content=content, executable=is_executable)
+        return f"./{name}"
+
+    def add_route(self, service: str, host: str, port: str, path: str, *, strips: bool = False) -> None:
+        """Lead a domain to a service, unless an earlier route has it."""
+        path = path.rstrip("/")
+        if (host, path) not in self._routed:
+            self._routed.add((host, path))
+            extension = self.get_extension(service)
+            route = {"domain": host, **({"path": path} if path else {}), "port": port}
+            routes = expect(extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes")
+            extension["routes"] = [*routes, route | ({"strip_path": "true"} if strips and path else {})]
+
+    def change_texts(self, change: Callable[[str], str]) -> None:
+        """Apply `change` to the texts of the services, to the variables and to the files."""
+        self.services.update(map_texts(self.services, change))
+        self.variables = map_texts(self.variables, change)
+        self._files = {
+            name: msgspec.structs.replace(file, content=change(file.content)) for name, file in self._files.items()
+        }
+
+    def finish(self) -> None:
+        """Adapt what both platforms leave to a single machine."""
+        for name, service in self.services.items():
+            if service.pop("build", None) and not service.get("image"):
+                raise BrokenTemplate(f"services.{name}.build: the catalogue builds no images, so expected `image`")
+            # Docker would publish these on random ports, which nobody is told: their authors mean `expose`.
+            ports = self.list_items(name, "ports")
+            if inner := [port for port in ports if isinstance(port, str) and re.fullmatch(r"[0-9]+(/tcp|/udp)?", port)]:
+                service["expose"] = [*self.list_items(name, "expose"), *inner]
+                service["ports"] = [port for port in ports if port not in inner]
+            service["volumes"] = [each for mount in self.list_items(name, "volumes") for each in self._mount(mount)]
+            for key in ("ports", "volumes"):
+                if not service.get(key):
+                    service.pop(key, None)
+
+    def _mount(self, mount: Any) -> Iterator[Any]:
+        """Yield `mount`, and the files in it if it is a folder that becomes a volume."""
+        source, target, mode = split_mount(mount)
+        if not source.startswith("."):
+            yield mount
+            return
+        name = _confine(source)
+        yield f"./{name}:{target}{f':{mode}' if mode else ''}"
+        inside = [path for path in self._files if path.startswith(f"{name}/") and not path.endswith("/")]
+        if name not in ("", ".env", *self._files) and not inside:
+            # As Docker does for a missing path.
+            self._files[f"{name}/"] = LocalFile(content="")
+        if "ro" not in mode.split(","):
+            yield from (f"./{path}:{target.rstrip('/')}{path.removeprefix(name)}" for path in inside)
+
+    def write(self) -> ComposeFiles:
+        document = {key: value for key, value in self.document.items() if value}
+        text = yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 20)
+        # A service may name the file, so it exists in any case.
+        variables = write_variables(self.variables) or "# The template has no variables.\n"
+        return ComposeFiles(file=text, variables=variables, files=dict(self._files))
+
+
+def expect(value: Any, kind: type[T], place: str) -> T:
+    """Return `value`, which is at `place` of a template, as `kind`. Raises BrokenTemplate."""
+    try:
+        return msgspec.convert(value, kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise BrokenTemplate(f"{place}: {error}") from None
+
+
+def map_texts(value: Any, change: Callable[[str], str]) -> Any:
+    """Return a part of a document with the result of `change` for each of its values. Raises BrokenTemplate."""
+    match value:
+        case str():
+            return change(value)
+        case list():
+            return [map_texts(item, change) for item in value]
+        case dict():
+            return {key: map_texts(item, change) for key, item in value.items()}
+        case None:
+            return None
+    raise BrokenTemplate("expected no tag such as !reset or !override, since a template is a single file")
+
+
+def split_mount(mount: Any) -> tuple[str, str, str]:
+    """Return the source, the target and the mode of a mount in either form; "" for what it lacks."""
+    if isinstance(mount, Mapping):
+        return str(mount.get("source") or ""), str(mount.get("target")), "ro" * (mount.get("read_only") == "true")
+    parts = re.findall(r"(?:\$\{[^}]*\}|[^:])+", str(mount))
+    return ("", "".join(parts), "") if len(parts) < 2 else (parts[0], parts[1], "".join(parts[2:3]))
+
+
+def list_pairs(given: Any, place: str) -> list[tuple[str, str | None]]:
+    """Return the names and values in `environment` of a service. Raises BrokenTemplate."""
+    if isinstance(given, dict):
+        return list(expect(given, dict[str, str | None], place).items())
+    parts = (item.partition("=") for item in expect(given or [], list[str], place))
+    return [(name, value if sign else None) for name, sign, value in parts]
+
+
+def _confine(path: str) -> str:
+    return posixpath.normpath(f"/{path.lstrip('/')}").lstrip("/")
+
+
+class _Dumper(yaml.SafeDumper):
+    def ignore_aliases(self, data: Any) -> bool:
+        return True
+
+    def increase_indent(self, flow: bool = False, indentless: bool = False) -> None:
+        super().increase_indent(flow, indentless=False)
+
+
+def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+    kind = ("int" if text.isdigit() else "bool") if _BARE.fullmatch(text) else "str"
+    return dumper.represent_scalar(f"tag:yaml.org,2002:{kind}", text, style="|" if "\n" in text else None)
+
+
+_Dumper.add_representer(str, _represent_text)

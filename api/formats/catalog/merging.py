@@ -1,0 +1,103 @@
+"""Carries the changes between two versions of a template over to a user's files. Pure.
+
+Unlike git, this takes changes of neighbouring lines from both sides: a new image beside the user's memory limit.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.compose.files import ComposeFiles, LocalFile
+
+_COMPOSE, _VARIABLES = "compose.yaml", ".env"
+
+
+class _Change(Struct, frozen=True):
+    """The lines that take the place of those from `start` up to `end`."""
+
+    start: int
+    end: int
+    lines: list[str]
+
+    def overlaps(self, other: _Change) -> bool:
+        return self.start < other.end and other.start < self.end
+
+
+def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tuple[ComposeFiles, list[str]]:
+    """Return `own` with the changes from `base` to `new`, and a warning for each change that the user's excludes."""
+    old_files, files, new_files = map(_list_files, (base, own, new))
+    warnings: list[str] = []
+    for name in sorted({*old_files, *new_files}):
+        before, ours, theirs = old_files.get(name), files.get(name), new_files.get(name)
+        if theirs in (before, ours) or (before is not None and ours is None):
+            continue
+        if ours is None or (before is not None and ours.content == before.content):
+            # A file that the template gives up stays: the user's services may mount it.
+            files |= {} if theirs is None else {name: theirs}
+        elif theirs is not None:
+            text, lost = merge_texts("" if before is None else before.content, ours.content, theirs.content)
+            files[name] = replace(ours, content=text)
+            warnings += [f"{name}: your change stays where the template now has {each}" for each in lost]
+    file, variables = files.pop(_COMPOSE), files.pop(_VARIABLES)
+    return replace(own, file=file.content, variables=variables.content, files=files), warnings
+
+
+def merge_texts(base: str, own: str, new: str) -> tuple[str, list[str]]:
+    """Return `own` with the changes from `base` to `new`, and descriptions of the changes that were left out."""
+    lines = _split(base)
+    ours, theirs = (list(_list_changes(lines, _split(text))) for text in (own, new))
+    theirs = [each for each in theirs if each not in ours]
+    lost = [each for each in theirs if any(map(each.overlaps, ours))]
+    changes = [*ours, *(each for each in theirs if each not in lost)]
+    # Of two insertions in one place, the deeper one continues what is above it.
+    changes.sort(key=lambda each: (each.start, each.end, -_measure_indent(each.lines)))
+    merged, at = [], 0
+    for change in changes:
+        merged += [*lines[at : change.start], *change.lines]
+        at = change.end
+    described = [repr(" ".join("".join(each.lines).split())[:200]) if each.lines else "nothing" for each in lost]
+    return "".join([*merged, *lines[at:]]), described
+
+
+def describe_changes(before: ComposeFiles, after: ComposeFiles) -> str:
+    """Return a unified diff."""
+    old, new = _list_files(before), _list_files(after)
+    empty = LocalFile(content="")
+    texts = ((name, old.get(name, empty).content, new.get(name, empty).content) for name in {**old, **new})
+    return "".join(line for name, a, b in texts for line in difflib.unified_diff(_split(a), _split(b), name, name))
+
+
+def _list_files(files: ComposeFiles) -> dict[str, LocalFile]:
+    return {_COMPOSE: LocalFile(content=files.file), _VARIABLES: LocalFile(content=files.variables), **files.files}
+
+
+def _split(text: str) -> list[str]:
+    """An editor may have changed the ends of the lines."""
+    return [f"{line}\n" for line in text.replace("\r\n", "\n").removesuffix("\n").split("\n")] if text else []
+
+
+def _list_changes(before: list[str], after: list[str]) -> Iterator[_Change]:
+    matcher = difflib.SequenceMatcher(None, before, after, autojunk=len(before) > 2000)
+    for kind, start, end, first, last in matcher.get_opcodes():
+        if kind == "equal":
+            continue
+        # Lines that begin with the same key stand for each other, also among new ones.
+        keys = difflib.SequenceMatcher(None, _list_keys(before[start:end]), _list_keys(after[first:last]))
+        for inner, a, b, c, d in keys.get_opcodes():
+            if inner == "equal":
+                yield from (_Change(start + a + n, start + a + n + 1, [after[first + c + n]]) for n in range(b - a))
+            else:
+                yield _Change(start + a, start + b, after[first + c : first + d])
+
+
+def _list_keys(lines: list[str]) -> list[str]:
+    return [line.replace("=", ":").partition(":")[0] for line in lines]
+
+
+def _measure_indent(lines: list[str]) -> int:
+    first = next((line for line in lines if line.strip()), "")
+    return len(first) - len(first.lstrip())

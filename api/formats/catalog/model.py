@@ -1,0 +1,227 @@
+"""The requests and answers of the catalogue."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.formats.apply.deploying import DeployedObject
+from api.formats.apply.stages import Stage
+from api.views.backup import S3Body
+from consensus.model.backup import DirectoryTarget
+from consensus.model.namespace import Name
+
+PUBLIC_SOURCES = {
+    "coolify": "https://github.com/coollabsio/coolify",
+    "dokploy": "https://github.com/Dokploy/templates",
+}
+
+
+class CatalogSourceItem(Struct, frozen=True, kw_only=True):
+    """A collection of templates.
+
+    Attributes:
+        url: of its git repository; "" for a folder.
+        commit: the one that the templates are from, until the source is updated.
+        read_at: null for a public collection that nobody has needed yet.
+    """
+
+    name: str
+    url: str
+    branch: str
+    commit: str
+    licence: str
+    read_at: str | None
+
+
+class CatalogSourceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A repository or a folder of templates. Fields that are left out stay as they are.
+
+    Attributes:
+        url: of a git repository, with ``https://``.
+        branch: by default the repository's own default.
+        repository_secret: a secret with an access token, or with a user and a password with a colon between them.
+        template_files: in place of `url`, the texts of a folder's files by their paths.
+    """
+
+    url: Annotated[str, Meta(max_length=2048)] | None = None
+    branch: Annotated[str, Meta(max_length=255)] | None = None
+    repository_secret: Annotated[str, Meta(max_length=255)] | None = None
+    template_files: dict[str, str] | None = None
+
+
+class CatalogSourcesAnswer(Struct, frozen=True):
+    """The sources, in the order in which a name is looked up."""
+
+    sources: list[CatalogSourceItem]
+
+
+class CatalogSourceAnswer(CatalogSourceItem, frozen=True, kw_only=True):
+    """A source that was read. `warnings` name its templates that cannot be read."""
+
+    templates: int
+    warnings: list[str]
+
+
+class TemplateItem(Struct, frozen=True, kw_only=True):
+    """A template. Its texts are those of its author.
+
+    Attributes:
+        id: its source and its name, such as ``coolify/ghost``.
+        website: begins with ``https://`` or ``http://``, or is "".
+        licence: of the template, not of the app.
+        problem: why it cannot be installed; "" if no reason is known.
+    """
+
+    id: str
+    name: str
+    source: str
+    title: str
+    description: str
+    category: str
+    tags: list[str]
+    website: str
+    licence: str
+    problem: str
+
+
+class TemplatesAnswer(Struct, frozen=True, kw_only=True):
+    """The templates that were found, the best first.
+
+    Attributes:
+        categories: those of all templates, with their numbers.
+        warnings: name the sources that could not be fetched.
+    """
+
+    templates: list[TemplateItem]
+    categories: dict[str, int]
+    warnings: list[str]
+
+
+class TemplateVariable(Struct, frozen=True, kw_only=True):
+    """A variable of a template, which `values` can set.
+
+    Attributes:
+        default: "" if it is generated.
+        is_required: whether it has neither a default nor a generated value, and the template needs one.
+    """
+
+    name: str
+    default: str = ""
+    is_required: bool = False
+    is_generated: bool = False
+    is_secret: bool = False
+
+
+class TemplateDetail(TemplateItem, frozen=True, kw_only=True):
+    """A template with what it needs.
+
+    Attributes:
+        images: by service.
+        wants: what it wants of the machines beyond ordinary containers, in plain words.
+    """
+
+    source_url: str
+    commit: str
+    needs_domain: bool = False
+    variables: list[TemplateVariable] = []
+    images: dict[str, str] = {}
+    wants: list[str] = []
+    instructions: str = ""
+
+
+class TemplateBackups(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Where the backups of all volumes go. The fields are those of a backup schedule."""
+
+    target: DirectoryTarget | S3Body
+    schedule: str = "@daily"
+    passphrase: str | None = None
+
+
+class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A template to install, or to update a stack to. What an earlier installation was given stays if it is left out.
+
+    Attributes:
+        template: such as ``ghost`` or ``coolify/ghost``.
+        template_files: in place of `template`, the texts of one template's files by their paths.
+        name: of the stack; by default the template's name.
+        domain: of the app. Further services with a domain get names below it.
+        values: of the template's variables.
+        protect: whether volumes get copies, and PostgreSQL is managed; by default if three nodes can have copies.
+        backups: adds a backup schedule to each volume that has none.
+        revision: from the answer of a dry run. The request is refused if the template has changed since.
+        dry_run, stage: as for ``PUT /stacks/{stack_name}``.
+    """
+
+    template: Annotated[str, Meta(max_length=255)] | None = None
+    template_files: dict[str, str] | None = None
+    name: Name | None = None
+    domain: Annotated[str, Meta(max_length=255)] | None = None
+    values: dict[str, str] = {}
+    protect: bool | None = None
+    backups: TemplateBackups | None = None
+    revision: str | None = None
+    dry_run: bool = False
+    stage: Stage | None = None
+
+
+class TemplateLogin(Struct, frozen=True):
+    """A variable of a service that looks like the user or the password of its first account.
+
+    Attributes:
+        value: null if it is yet to be generated, or a secret that the user may not read.
+    """
+
+    service: str
+    name: str
+    value: str | None
+
+
+class InstallationAnswer(Struct, frozen=True, kw_only=True):
+    """The plan or the result of an installation. The fields from `objects` on are those of a stack's deploy.
+
+    Attributes:
+        name: of the stack.
+        missing: in a dry run, the variables that need a value, and ``domain`` if that is missing. There is no plan
+            until they are given.
+        wants: what the apps want of their machines beyond ordinary containers, in plain words.
+        protection: the copies and backups that the stack gets, and what they cost.
+        diff: for a stack that was installed before, the changes of its files, as a unified diff.
+    """
+
+    name: str
+    message: str
+    template: TemplateItem
+    revision: str
+    missing: list[TemplateVariable] = []
+    addresses: list[str] = []
+    logins: list[TemplateLogin] = []
+    instructions: str = ""
+    wants: list[str] = []
+    protection: list[str] = []
+    diff: str = ""
+    objects: list[DeployedObject] = []
+    warnings: list[str] = []
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None
+
+
+class TemplateStack(Struct, frozen=True, kw_only=True):
+    """A stack from a template.
+
+    Attributes:
+        is_outdated: whether its source has another version of the template; null if no source has the template.
+    """
+
+    name: str
+    template: str
+    domain: str
+    is_outdated: bool | None
+
+
+class TemplateStacksAnswer(Struct, frozen=True):
+    """The stacks that were installed from templates. `warnings` name those whose records cannot be read."""
+
+    stacks: list[TemplateStack]
+    warnings: list[str]

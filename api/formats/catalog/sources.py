@@ -1,0 +1,188 @@
+"""Fetches the collections of templates, and keeps their templates in memory.
+
+The replicated state has the files of each source, so that all nodes offer the same, also without the network.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+import trio
+import zstandard
+from msgspec.structs import replace
+
+from api.deps import Deps
+from api.dispatch.call import Call
+from api.formats.catalog.folders import PATTERNS, read_templates
+from api.formats.catalog.model import CatalogSourceBody, CatalogSourceItem
+from api.formats.catalog.templates import Template, list_templates, name_licence, search_templates
+from api.http.errors import ApiError, InvalidRequest, NotFound, translate_refusal
+from api.views.container import time_or_none
+from consensus.commands import SetCatalogSource
+from consensus.log.errors import OutcomeUnknown, Unavailable
+from consensus.log.features import CATALOG
+from consensus.model.catalog_source import CatalogSource
+from consensus.model.namespace import DEFAULT, split
+from consensus.model.origin import Origin
+from consensus.model.pipeline import is_ref
+from consensus.model.secret import SecretUnavailable
+from consensus.outcomes import refuse_level
+from consensus.queries.namespaces import map_namespaces
+from consensus.rights.access import Access, Need
+from consensus.store.names import find_key
+from runtime.pipelines.checkout import Repository
+from runtime.pipelines.git_urls import CheckoutFailed, check_url
+
+_MOST_BYTES = 64 << 20
+_MOST_PACKED_BYTES = 2 << 20
+"""Each public collection has about 250 KB."""
+_RETRY_S = 300.0
+"""Without the network, each search would wait for it."""
+
+
+class Catalog:
+    """One for each node, made at the first request."""
+
+    def __init__(self, deps: Deps) -> None:
+        self._templates: dict[str, tuple[CatalogSource, list[Template]]] = {}
+        self._failures: dict[str, tuple[float, str]] = {}
+        self._fetching = trio.Lock()
+
+    async def list_templates(self, call: Call, only: str = "", *, fetches: bool = True) -> list[Template]:
+        """Return the templates of all sources, or `only` of one, in the order of `list_sources`."""
+        if fetches and any(only in ("", each.name) for each in list_sources(call) if not each.files):
+            async with self._fetching, trio.open_nursery() as nursery:
+                for source in list_sources(call):
+                    if not source.files and only in ("", source.name):
+                        nursery.start_soon(self._fetch_first, call, source)
+        sources, found = [source for source in list_sources(call) if source.files], []
+        self._templates = {each.name: self._templates[each.name] for each in sources if each.name in self._templates}
+        for source in (each for each in sources if only in ("", each.name)):
+            known = self._templates.get(source.name)
+            if known is None or known[0] != source:
+                known = self._templates[source.name] = source, await trio.to_thread.run_sync(_unpack, source)
+            found += known[1]
+        return found
+
+    def list_warnings(self, call: Call) -> list[str]:
+        """Return why sources are missing."""
+        missing = (each.name for each in list_sources(call) if not each.files and each.name in self._failures)
+        return [f"source {name} cannot be fetched: {self._failures[name][1]}" for name in missing]
+
+    async def find_template(self, call: Call, reference: str) -> Template:
+        """Return the template ``NAME`` or ``SOURCE/NAME``. Raises NotFound."""
+        only, _, name = reference.rpartition("/")
+        seen: list[Template] = []
+        # One after the other, so that a team's own template needs no network.
+        for source in (each for each in list_sources(call) if only in ("", each.name)):
+            seen += await self.list_templates(call, source.name)
+            if usable := [each for each in seen if each.item.name.lower() == name.lower() and not each.item.problem]:
+                return usable[0]
+        if broken := [each for each in seen if each.item.name.lower() == name.lower()]:
+            return broken[0]
+        similar = [each.item.id for each in search_templates(seen, name) if not each.is_ignored][:5]
+        hint = f"similar ones are {', '.join(similar)}" if similar else "`hivemind catalog search` lists them"
+        raise NotFound("; ".join([f"there is no template {reference!r}", hint, *self.list_warnings(call)]))
+
+    async def _fetch_first(self, call: Call, source: CatalogSource) -> None:
+        failed = self._failures.get(source.name)
+        if failed is not None and trio.current_time() < failed[0]:
+            return
+        try:
+            command = SetCatalogSource((await read_source(call, source, None))[0], is_first=True)
+            # Not by `call.propose`: whoever may search needs this, also with a role for one namespace.
+            origin = Origin(user_id=call.identity.user_id, address=call.address, action=call.route.name, target="")
+            await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s, origin=origin)
+        except (ApiError, Unavailable, OutcomeUnknown) as error:
+            self._failures[source.name] = trio.current_time() + _RETRY_S, str(error).removeprefix("url: ")
+
+
+def list_sources(call: Call) -> list[CatalogSource]:
+    """Return the team's sources, and then the public ones. Those that were never fetched have no `files`."""
+    rows, public = call.state.catalog_sources, call.deps.settings.public_catalogs
+    stored = [rows[name] for name in sorted(rows) if name not in public]
+    stored += [rows.get(name, CatalogSource(name=name, url=url)) for name, url in public.items()]
+    return [source for source in stored if source.files or source.url]
+
+
+def describe_source(source: CatalogSource) -> CatalogSourceItem:
+    return CatalogSourceItem(
+        name=source.name,
+        url=source.url,
+        branch=source.branch,
+        commit=source.commit,
+        licence=source.licence,
+        read_at=time_or_none(source.read_at_s or None),
+    )
+
+
+def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSource:
+    """Return the source `name` with the settings in `body`. Raises InvalidRequest."""
+    if body.template_files is not None:
+        if body.url or body.branch or body.repository_secret:
+            raise InvalidRequest("template_files: expected either a folder's files or a repository, not both")
+        return CatalogSource(name=name)
+    before = call.state.catalog_sources.get(name, CatalogSource(name=name))
+    url = body.url or before.url or ("" if before.files else call.deps.settings.public_catalogs.get(name, ""))
+    if not url:
+        raise InvalidRequest(f"url: required, or else `template_files`, since source {name!r} has no repository")
+    # The login of one repository is not sent to the next.
+    kept = before if url == before.url else CatalogSource(name=name)
+    branch = kept.branch if body.branch is None else body.branch
+    if branch and not is_ref(branch):
+        raise InvalidRequest(f"branch: expected the name of a branch, got {branch!r}")
+    secret = kept.repository_secret if body.repository_secret is None else body.repository_secret
+    return CatalogSource(name=name, url=url, branch=branch, repository_secret=secret)
+
+
+async def read_source(
+    call: Call, source: CatalogSource, files: Mapping[str, str] | None
+) -> tuple[CatalogSource, list[Template]]:
+    """Return `source` with `files`, or else with those of its repository, and its templates. Raises ApiError."""
+    if call.state.feature_level < CATALOG:
+        raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
+    field, commit = "url" if files is None else "template_files", ""
+    if files is None:
+        try:
+            check_url(source.url, ["https"])
+            repository = Repository(source.url, _open_login(call, source.repository_secret), call.deps.urls)
+            with tempfile.TemporaryDirectory(prefix="hivemind-catalog-") as folder:
+                commit = await repository.check_out_parts(source.branch or "HEAD", Path(folder), PATTERNS)
+                files = await trio.to_thread.run_sync(read_templates, Path(folder), source.name)
+        except (CheckoutFailed, OSError) as error:
+            raise InvalidRequest(f"url: {error}") from None
+    templates = await trio.to_thread.run_sync(list_templates, source.name, files)
+    if not templates:
+        raise InvalidRequest(f"{field}: expected templates, as NAME.yaml for Coolify or NAME/template.toml for Dokploy")
+    packed = await trio.to_thread.run_sync(_pack, files, field)
+    return replace(source, commit=commit, licence=name_licence(files), read_at_s=call.now_s, files=packed), templates
+
+
+def _open_login(call: Call, secret: str) -> str:
+    if not secret:
+        return ""
+    namespace, name = split(secret)
+    call.identity.authorise_in(Need(Access.OPERATE, "secrets:read"), namespace or DEFAULT)
+    key = find_key(map_namespaces(call.state, "secrets"), namespace or DEFAULT, name)
+    if key is None:
+        raise InvalidRequest(f"repository_secret: there is no secret {secret!r}")
+    try:
+        return call.deps.secret_values.open(call.state, key, call.state.secrets[key].version).decode().strip()
+    except (SecretUnavailable, UnicodeDecodeError) as error:
+        raise InvalidRequest(f"repository_secret: {error}") from None
+
+
+def _pack(files: Mapping[str, str], field: str) -> bytes:
+    data = msgspec.msgpack.encode(files)
+    if len(data) > _MOST_BYTES or len(packed := zstandard.compress(data, 9)) > _MOST_PACKED_BYTES:
+        limits = f"{_MOST_BYTES >> 20} MiB of templates, and {_MOST_PACKED_BYTES >> 20} MiB when compressed"
+        raise InvalidRequest(f"{field}: expected at most {limits}")
+    return packed
+
+
+def _unpack(source: CatalogSource) -> list[Template]:
+    files = msgspec.msgpack.decode(zstandard.decompress(source.files), type=dict[str, str])
+    return list_templates(source.name, files)

@@ -1,0 +1,122 @@
+"""A template, and the choice of its reader."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from msgspec import Struct
+
+from api.formats.catalog import coolify, dokploy
+from api.formats.catalog.folders import INSTRUCTIONS, LICENCE, META, SETTINGS, UNREADABLE
+from api.formats.catalog.layout import About, BrokenTemplate, Layout
+from api.formats.catalog.model import TemplateItem
+from api.formats.catalog.values import Values
+from consensus.model.expansion import TooLarge
+
+_LICENCES = {
+    r"\bMIT License": "MIT",
+    r"Apache License\s+Version 2\.0": "Apache-2.0",
+}
+
+
+class Template(Struct, frozen=True, kw_only=True):
+    """A template of either format.
+
+    Attributes:
+        files: their texts, by name.
+        words: all that a search looks at, in lower case.
+    """
+
+    item: TemplateItem
+    files: Mapping[str, str]
+    instructions: str
+    is_ignored: bool
+    words: str
+
+    @property
+    def revision(self) -> str:
+        """Changes with the files that make the project."""
+        texts = [text for name, text in sorted(self.files.items()) if name not in (META, INSTRUCTIONS)]
+        return hashlib.sha256(msgspec.msgpack.encode(texts)).hexdigest()[:12]
+
+    def lay_out(self, values: Values) -> Layout:
+        """Return the project. Raises BrokenTemplate."""
+        if self.item.problem:
+            raise BrokenTemplate(self.item.problem)
+        try:
+            if SETTINGS in self.files:
+                layout = dokploy.lay_out(self.files, values)
+            else:
+                layout = coolify.lay_out(*next(iter(self.files.items())), values)
+        except TooLarge as error:
+            raise BrokenTemplate(f"it has {error}") from None
+        layout.finish()
+        return layout
+
+
+def list_templates(source: str, files: Mapping[str, str]) -> list[Template]:
+    """Return the templates in `files`, which are as `folders.read_templates` returns them."""
+    grouped: dict[str, dict[str, str]] = {}
+    for path, text in sorted(files.items()):
+        name, _, file = path.partition("/")
+        if file and f"{name}/{SETTINGS}" in files:
+            grouped.setdefault(name, {})[file] = text
+        elif not file and name.endswith(".yaml") and f"{name[:-5]}/{SETTINGS}" not in files:
+            grouped[name[:-5]] = {name: text}
+    licence = name_licence(files)
+    return [_describe(source, name, each, licence) for name, each in grouped.items()]
+
+
+def name_licence(files: Mapping[str, str]) -> str:
+    """Return the short name of the licence among `files`, or else its first line; "" if they have none."""
+    text = files.get(LICENCE, "").strip()[:200]
+    known = (name for pattern, name in _LICENCES.items() if re.search(pattern, text))
+    return next(known, clean_line(text.partition("\n")[0], 80))
+
+
+def clean_line(text: str, longest: int) -> str:
+    """Return a stranger's text as one line, without the characters that terminals obey."""
+    line = " ".join(text[: 2 * longest].split())
+    return (line if line.isprintable() else "".join(filter(str.isprintable, line)))[:longest]
+
+
+def _describe(source: str, name: str, files: Mapping[str, str], licence: str) -> Template:
+    about, problem = About(), ""
+    try:
+        for file, text in files.items():
+            if text.startswith(UNREADABLE):
+                raise BrokenTemplate(f"{file}: {text[1:]}")
+        about = dokploy.describe(files) if SETTINGS in files else coolify.describe(next(iter(files.values())))
+    except BrokenTemplate as error:
+        problem = clean_line(str(error), 300)
+    name, website = clean_line(name, 100), clean_line(about.website, 300)
+    item = TemplateItem(
+        id=f"{source}/{name}",
+        name=name,
+        source=source,
+        title=clean_line(about.title, 100) or name,
+        description=clean_line(about.description, 500),
+        category=clean_line(about.category, 40).lower(),
+        tags=[tag for each in about.tags[:30] if (tag := clean_line(each, 40).lower())],
+        website=website if re.fullmatch(r"https?://\S+", website) else "",
+        licence=licence,
+        problem="its collection marks it as ignored" if about.is_ignored else problem,
+    )
+    lines = (clean_line(line, 500) for line in about.instructions.splitlines()[:200])
+    words = " ".join((item.id, item.title, item.description, item.category, *item.tags)).lower()
+    return Template(item=item, files=files, instructions="\n".join(lines), is_ignored=about.is_ignored, words=words)
+
+
+def search_templates(templates: Iterable[Template], text: str) -> list[Template]:
+    """Return the templates that have all words of `text`: first those with these words in their names."""
+    words = text.lower().split()
+    whole = "-".join(words)
+
+    def rank(template: Template) -> tuple[bool, bool, str]:
+        name = template.item.name.lower()
+        return name != whole, not all(word in name for word in words), name
+
+    return sorted((each for each in templates if all(word in each.words for word in words)), key=rank)

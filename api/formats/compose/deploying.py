@@ -1,0 +1,157 @@
+"""Deploys a compose project as a stack."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+import trio
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.apply.deploying import DeployedObject, deploy
+from api.formats.apply.stages import Stage
+from api.formats.apply.substitutions import Variables
+from api.formats.apply.wanted import Owner, Wanted
+from api.formats.compose import traefik_static
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.networks import check_isolation
+from api.formats.compose.node_paths import warn_of_node_paths
+from api.formats.compose.project import translate_project
+from api.formats.compose.stored_files import plan_storage
+from api.formats.compose.strangers import spare_strangers
+from api.formats.compose.volume_names import apply_volume_names
+from api.http.errors import Conflict, InvalidRequest, translate
+from api.views.stack import (
+    FOLDER_LABEL,
+    LABEL,
+)
+from consensus.model.namespace import short
+from consensus.model.published_port import PublishedPort
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The wanted stack.
+
+    Attributes:
+        compose: the project in the form that ``docker compose config --format json`` prints.
+        source: the files that it was read from. The cluster keeps them for the next change, encrypted.
+        prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
+            project has none of the stack's services, and so is probably another one.
+        pull: whether to look up all tags again, so that services with a new image are updated.
+        dry_run: whether to return the changes without making them.
+        stage: with `first`, the deletions, and the moves of domains and ports between apps, are left for the same
+            request with `last`, which you send when the apps are healthy. By default, all changes are made at once.
+    """
+
+    compose: dict[str, Any]
+    source: ComposeFiles | None = None
+    prune: bool | None = None
+    pull: bool = False
+    dry_run: bool = False
+    stage: Stage | None = None
+
+
+class StackAnswer(Struct, frozen=True, kw_only=True):
+    """The result of a deploy, a stop, a start or a restart.
+
+    Attributes:
+        warnings: what the stack does otherwise than its author may expect.
+        deferred: the changes that the first stage has left for the last.
+        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
+    """
+
+    name: str
+    message: str
+    objects: list[DeployedObject]
+    warnings: list[str]
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None
+
+
+async def deploy_project(
+    call: Call, name: str, body: StackBody, secret_variables: Variables, more: Mapping[str, Operation] = {}
+) -> StackAnswer:
+    """Deploy the stack `name`. The last two arguments are those of `deploy`. Raises ApiError."""
+    # In a thread, because hundreds of services take longer than the event loop may be held.
+    objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
+    if not (objects.apps or objects.refusals):
+        raise InvalidRequest("compose.services: expected at least one service")
+    objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
+    objects = replace(objects, starts=True, pulls=body.pull)
+    objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
+    prune = body.prune is not False
+    storage, warnings = await plan_storage(call, name, body.source, external=objects.external)
+    advice = (
+        f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
+        " with --prune to delete them, or give this project a name of its own"
+    )
+    try:
+        owner = Owner(LABEL, name)
+        done = await deploy(
+            call,
+            name,
+            objects,
+            secret_variables=secret_variables,
+            owner=owner,
+            prune=prune,
+            dry_run=body.dry_run,
+            stage=body.stage,
+            more={**storage, **more},
+        )
+    except* Conflict as errors:
+        if not strangers:
+            raise
+        raise Conflict(f"{translate(errors).message}; {advice}") from None
+    warnings += [advice] if strangers else []
+    # Only now: the deploy has checked that the user may mount paths of nodes.
+    warnings += await warn_of_node_paths(call, objects.apps.values())
+    if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
+        warnings.append(
+            f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
+            " ends that"
+        )
+    message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
+    done = replace(done, warnings=[*done.warnings, *warnings])
+    return StackAnswer(name=name, message=message, **asdict(done))
+
+
+def _traefik(state: State, stack: str) -> str:
+    """The app outside of `stack` that runs Traefik for the cluster; "" if none does."""
+    for port in (80, 443):
+        owner = state.find_publisher(PublishedPort(port, "tcp"))
+        spec = None if owner is None else state.apps[owner].spec
+        if spec is not None and spec.namespace != stack and traefik_static.IMAGE.fullmatch(spec.image):
+            return spec.name
+    return ""
+
+
+def translate_stack(state: State, compose: Mapping[str, Any], stack: str) -> Wanted:
+    """Return the objects of a project. This blocks. Raises InvalidRequest."""
+    try:
+        project = msgspec.convert(compose, ComposeProject, strict=False)
+    except msgspec.ValidationError as error:
+        raise InvalidRequest(f"compose: {error}") from None
+    project, notes = apply_volume_names(state, project, stack)
+    wanted = translate_project(project, stack, proxy=_traefik(state, stack))
+    inactive = {("app", service.lower()) for service in project.inactive}
+    return replace(wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive)
+
+
+def list_present(state: State, stack: str) -> dict[str, set[str]]:
+    """Return what the stack has, for `reading.read_project`."""
+    volumes = list_keys(state, "volumes", stack)
+    images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
+    return {
+        "secrets": set(map(short, list_keys(state, "secrets", stack))),
+        "volumes": set(map(short, volumes)),
+        "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
+        "images": {row.name for row in images if row.digest},
+    }

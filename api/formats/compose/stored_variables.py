@@ -1,0 +1,71 @@
+"""The secret variables that a stack keeps for its files, which hold only references to them.
+
+They are a secret of its namespace, in the form of ``.env``. So the files can be exported, edited and put into git.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Mapping
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.compose.loader.env_file import parse_env_variables
+from api.formats.compose.loader.errors import ComposeError
+from api.http.errors import Conflict, Unavailable
+from api.specs.secret_values import has_value
+from consensus.model.expansion import TooLarge
+from consensus.model.secret import SecretUnavailable
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_key
+
+NAME = "hivemind.variables"
+_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "$": "\\$", "\n": "\\n", "\r": "\\r"})
+
+
+def load_variables(call: Call, stack: str) -> dict[str, str]:
+    """Raises Conflict if the secret has something else, and Unavailable."""
+    try:
+        return parse_env_variables((open_secret(call, stack, NAME) or b"").decode("utf-8-sig"))
+    except (ComposeError, TooLarge, UnicodeDecodeError):
+        raise Conflict(f"expected lines such as NAME=value in secret {stack}/{NAME}") from None
+
+
+def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
+    """Return the operation that stores `variables`, by its title; none if they are stored."""
+    if variables == load_variables(call, stack):
+        return {}
+    return plan_secret(call, stack, NAME, write_variables(variables).encode(), "The stack's passwords and keys")
+
+
+def write_variables(variables: Mapping[str, str]) -> str:
+    """Return the text of a ``.env`` that has exactly these values."""
+
+    def quote(value: str) -> str:
+        if re.fullmatch(r"[\w@%+=:,./-]*", value, re.ASCII):
+            return value
+        return f'"{value.translate(_ESCAPES)}"' if re.search(r"['\\\n\r]", value) else f"'{value}'"
+
+    return "".join(f"{name}={quote(value)}\n" for name, value in variables.items())
+
+
+def open_secret(call: Call, stack: str, name: str) -> bytes | None:
+    """Return the value of a secret of the stack; None if there is none. Raises Unavailable."""
+    key = find_key(map_namespaces(call.state, "secrets"), stack, name)
+    try:
+        return None if key is None else call.deps.secret_values.open(call.state, key, call.state.secrets[key].version)
+    except SecretUnavailable as error:
+        raise Unavailable(str(error)) from None
+
+
+def plan_secret(call: Call, stack: str, name: str, value: bytes, description: str) -> dict[str, Operation]:
+    """Return the operation that gives a secret of the stack its value, by its title; none if it has it."""
+    key = find_key(map_namespaces(call.state, "secrets"), stack, name)
+    content = {"value": base64.b64encode(value).decode(), "encoding": "base64"}
+    if key is None:
+        new = {"name": name, "namespace": stack, "description": description}
+        return {f"secret {name}": Operation("POST", "/security/secrets/create", content | new)}
+    if has_value(call, call.state.secrets[key], value):
+        return {}
+    return {f"secret {name}": Operation("PUT", f"/security/secrets/{name}?namespace={stack}", content)}

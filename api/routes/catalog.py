@@ -1,0 +1,178 @@
+"""The catalogue: its sources, their templates, and the stacks from these.
+
+The handlers import what they need, so that a daemon which never uses the catalogue does not load it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+from msgspec.structs import asdict
+
+from api.dispatch.call import Call
+from api.formats.catalog.model import (
+    CatalogSourceAnswer,
+    CatalogSourceBody,
+    CatalogSourcesAnswer,
+    InstallationAnswer,
+    TemplateDetail,
+    TemplateInstallBody,
+    TemplatesAnswer,
+    TemplateStacksAnswer,
+)
+from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Parameter
+from api.http.responses import Message, Response
+from api.resources.route import Route
+from consensus.commands import DeleteCatalogSource, SetCatalogSource
+from consensus.model.catalog_source import CatalogSource
+from consensus.model.namespace import Name
+from consensus.rights.access import SEE_ENV, Access
+
+_SOURCE = Parameter("source", description="the only source to look in; by default all")
+
+
+async def search_templates(call: Call) -> Response:
+    """Find templates. The first request fetches the public collections."""
+    from api.formats.catalog import sources, templates
+
+    catalog, only, category = call.services.get_shared(sources.Catalog), _read_source(call), call.query.text("category")
+    offered = [each for each in await catalog.list_templates(call, only) if not each.is_ignored]
+    found = (each.item for each in templates.search_templates(offered, call.query.text("keyword") or ""))
+    return Response(
+        TemplatesAnswer(
+            templates=[each for each in found if not category or category.lower() in (each.category, *each.tags)],
+            categories=dict(Counter(each.item.category for each in offered if each.item.category).most_common()),
+            warnings=catalog.list_warnings(call),
+        )
+    )
+
+
+async def get_template(call: Call) -> Response:
+    """Get a template with its variables, its images and what it wants of the machines."""
+    from api.formats.catalog import installing, sources
+
+    reference = "/".join(filter(None, (_read_source(call), call.path["template_name"])))
+    template = await call.services.get_shared(sources.Catalog).find_template(call, reference)
+    return Response(await installing.describe_template(call, template))
+
+
+def _read_source(call: Call) -> str:
+    from api.formats.catalog import sources
+
+    name, known = call.query.text(_SOURCE.name) or "", [each.name for each in sources.list_sources(call)]
+    if name and name not in known:
+        raise InvalidRequest(f"source: expected one of the sources ({', '.join(known) or 'none'}), got {name!r}")
+    return name
+
+
+async def install_template(call: Call) -> Response:
+    """Install a template as a stack, or update such a stack, with its passwords and the user's changes kept."""
+    from api.formats.catalog import installing
+
+    return Response(await installing.install(call, await call.decode_body(TemplateInstallBody)))
+
+
+async def list_template_stacks(call: Call) -> Response:
+    """List the stacks that were installed from templates, and whether these have changed since."""
+    from api.formats.catalog import installing
+
+    return Response(await installing.list_installed(call))
+
+
+async def list_catalog_sources(call: Call) -> Response:
+    """List the sources of the catalogue."""
+    from api.formats.catalog import sources
+
+    return Response(CatalogSourcesAnswer(list(map(sources.describe_source, sources.list_sources(call)))))
+
+
+async def set_catalog_source(call: Call) -> Response:
+    """Add a source of templates, or update it to the newest commit. No stack changes."""
+    from api.formats.catalog import sources
+
+    body, name = await call.decode_body(CatalogSourceBody), call.path["source_name"]
+    try:
+        msgspec.convert(name, Name)
+    except msgspec.ValidationError:
+        raise InvalidRequest(f"expected a name of lowercase letters, digits and dashes, got {name!r}") from None
+    source, templates = await sources.read_source(call, sources.change_source(call, name, body), body.template_files)
+    await call.propose(SetCatalogSource(source))
+    offered = [each.item for each in templates if not each.is_ignored]
+    warnings = [f"template {each.id}: {each.problem}" for each in offered if each.problem]
+    answer = CatalogSourceAnswer(**asdict(sources.describe_source(source)), templates=len(offered), warnings=warnings)
+    return Response(answer)
+
+
+async def remove_catalog_source(call: Call) -> Response:
+    """Remove a source of templates, also a public one. The stacks from its templates stay."""
+    from api.formats.catalog import sources
+
+    name = call.path["source_name"]
+    if all(each.name != name for each in sources.list_sources(call)):
+        raise NotFound(f"there is no source {name!r}")
+    # Without a row, a public collection would be fetched again.
+    is_public = name in call.deps.settings.public_catalogs
+    await call.propose(SetCatalogSource(CatalogSource(name=name)) if is_public else DeleteCatalogSource(name))
+    return Response(Message(name=name, message="Source removed successfully"))
+
+
+_DEPLOYERS: Mapping[str, Any] = {
+    "access": SEE_ENV.access,
+    "permission": SEE_ENV.permission,
+    "sifted": True,
+    "batchable": False,
+}
+"""For those who may deploy in any namespace, because a team's templates may be private."""
+_ADMINS: Mapping[str, Any] = {"access": Access.ADMIN, "permission": "cluster:update", "batchable": False}
+ROUTES = (
+    Route(
+        method="GET",
+        path="/catalog/templates",
+        **_DEPLOYERS,
+        handler=search_templates,
+        parameters=(
+            Parameter("keyword", description="words in the name, the description or the tags"),
+            Parameter("category", description="a category or a tag"),
+            _SOURCE,
+        ),
+        answer=TemplatesAnswer,
+    ),
+    Route(
+        method="GET",
+        path="/catalog/templates/{template_name}",
+        **_DEPLOYERS,
+        handler=get_template,
+        parameters=(_SOURCE,),
+        answer=TemplateDetail,
+    ),
+    Route(
+        method="POST",
+        path="/catalog/install",
+        **_DEPLOYERS,
+        handler=install_template,
+        body=TemplateInstallBody,
+        answer=InstallationAnswer,
+        replicated=False,
+    ),
+    Route(
+        method="GET", path="/catalog/installed", **_DEPLOYERS, handler=list_template_stacks, answer=TemplateStacksAnswer
+    ),
+    Route(
+        method="GET", path="/catalog/sources", **_DEPLOYERS, handler=list_catalog_sources, answer=CatalogSourcesAnswer
+    ),
+    Route(
+        method="PUT",
+        path="/catalog/sources/{source_name}",
+        **_ADMINS,
+        handler=set_catalog_source,
+        body=CatalogSourceBody,
+        answer=CatalogSourceAnswer,
+    ),
+    Route(
+        method="DELETE", path="/catalog/sources/{source_name}", **_ADMINS, handler=remove_catalog_source, answer=Message
+    ),
+)

@@ -1,0 +1,27 @@
+"""Collections of templates for the catalogue."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.namespace import Name
+
+
+class CatalogSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A repository or a folder of templates, as it was when it was last read.
+
+    Attributes:
+        url: of the git repository; "" for a folder that a client has sent.
+        branch: "" for the repository's default.
+        repository_secret: the secret with the repository's login; "" if it needs none.
+        files: the texts of the templates, compressed. Empty in a public collection that was removed.
+    """
+
+    name: Name
+    url: str = ""
+    branch: str = ""
+    repository_secret: str = ""
+    commit: str = ""
+    licence: str = ""
+    read_at_s: float = 0.0
+    files: bytes = b""

@@ -1,0 +1,86 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of catalog."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations, given
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+
+
+class SyncCatalogMethods(SyncOperations):
+    """The operations of catalog."""
+
+    def search_templates(
+        self, *, keyword: str | None = None, category: str | None = None, source: str | None = None
+    ) -> models.Templates:
+        """Find templates. The first request fetches the public collections."""
+        return typed(
+            self.get("/catalog/templates", keyword=keyword, category=category, source=source), models.Templates
+        )
+
+    def template(self, name: str, *, source: str | None = None) -> models.TemplateDetail:
+        """Get a template with its variables, its images and what it wants of the machines."""
+        return typed(self.get(f"/catalog/templates/{path_part(name)}", source=source), models.TemplateDetail)
+
+    def install_template(
+        self,
+        *,
+        template: str | None = None,
+        template_files: Mapping[str, str] | None = None,
+        name: str | None = None,
+        domain: str | None = None,
+        values: Mapping[str, str] | None = None,
+        protect: bool | None = None,
+        backups: Mapping[str, Any] | None = None,
+        revision: str | None = None,
+        dry_run: bool | None = None,
+        stage: str | None = None,
+    ) -> models.Installation:
+        """Install a template as a stack, or update such a stack, with its passwords and the user's changes kept."""
+        body = given(
+            {
+                "template": template,
+                "template_files": template_files,
+                "name": name,
+                "domain": domain,
+                "values": values,
+                "protect": protect,
+                "backups": backups,
+                "revision": revision,
+                "dry_run": dry_run,
+                "stage": stage,
+            }
+        )
+        return typed(self.post("/catalog/install", body), models.Installation)
+
+    def template_stacks(self) -> models.TemplateStacks:
+        """List the stacks that were installed from templates, and whether these have changed since."""
+        return typed(self.get("/catalog/installed"), models.TemplateStacks)
+
+    def catalog_sources(self) -> models.CatalogSources:
+        """List the sources of the catalogue."""
+        return typed(self.get("/catalog/sources"), models.CatalogSources)
+
+    def set_catalog_source(
+        self,
+        name: str,
+        *,
+        url: str | None = None,
+        branch: str | None = None,
+        repository_secret: str | None = None,
+        template_files: Mapping[str, str] | None = None,
+    ) -> models.CatalogSource:
+        """Add a source of templates, or update it to the newest commit. No stack changes."""
+        body = given(
+            {"url": url, "branch": branch, "repository_secret": repository_secret, "template_files": template_files}
+        )
+        return typed(self.put(f"/catalog/sources/{path_part(name)}", body), models.CatalogSource)
+
+    def remove_catalog_source(self, name: str) -> models.Done:
+        """Remove a source of templates, also a public one. The stacks from its templates stay."""
+        return typed(self.delete(f"/catalog/sources/{path_part(name)}"), models.Done)

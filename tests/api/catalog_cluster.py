@@ -1,0 +1,27 @@
+"""A cluster in this process on which templates are planned."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.commands import StartNode
+from consensus.model.network import OverlayMode
+from tests.api.conftest import Client
+from tests.api.copied_volumes import CopyWorld
+
+
+async def start_world(nodes: int = 3, **settings: Any) -> CopyWorld:
+    """Return an empty cluster whose nodes have Docker, the overlay and storage pools."""
+    world = await CopyWorld(**settings).start(nodes)
+    for node in world.fsm.state.nodes.values():
+        facts = replace(node.facts, overlay=OverlayMode.VXLAN, overlay_reason="")
+        await world.do(StartNode(node_id=node.id, boot_id="b2", facts=facts))
+    return world
+
+
+async def open_cluster() -> Client:
+    """Return the administrator's client for a new cluster of three nodes."""
+    world = await start_world()
+    return Client(world, await world.login())
