@@ -37,6 +37,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
     FILES: {
         "deploy": "app deploy",
         "stack": "commands.stacks.stack:stack",
+        "catalog": "commands.stacks.catalog:catalog",
         "apply": "commands.stacks.apply:apply",
         "delete": "commands.stacks.apply:delete",
         "helm": "commands.helm.releases:helm",
@@ -121,6 +122,7 @@ SUMMARIES = {
     "rm": "Delete an app and its containers.",
     "deploy": "Deploy an app.",
     "stack": "Run the services of compose files.",
+    "catalog": "Install known apps from templates.",
     "apply": "Create or update what Kubernetes manifests describe.",
     "delete": "Delete what Kubernetes manifests describe.",
     "helm": "Install Helm charts.",

@@ -11,17 +11,34 @@ from playwright.sync_api import Browser, BrowserContext, Page
 
 from tests.support.browser import chromium, load, logged_in, watched
 from tests.support.cluster import Cluster
+from tests.support.templates import replace_public_sources
 from tests.support.waiting import wait_until
 
 Window = tuple[BrowserContext, list[str]]
 """A window with storage of its own, and the errors that its pages have reported."""
 MARKUP = "<img src=x onerror=alert(1)>"
 """Text of a user that must not become an element."""
+SOURCE = {
+    "broken.yaml": "# slogan: Has no services\nservices: [",
+    "who.yaml": f"""# documentation: javascript:alert(1)
+# slogan: Says who asks {MARKUP}
+# category: tools
+services:
+  web:
+    image: hivemind/whoami
+    environment:
+      - ADMIN_PASSWORD=$SERVICE_PASSWORD_ADMIN
+      - GREETING=${{GREETING:?}}
+      - SERVICE_URL_WHO_8080
+""",
+}
+"""The cluster's templates."""
 
 
 @pytest.fixture(scope="package")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(data_dir=tmp_path_factory.mktemp("dashboard")) as made:
+        replace_public_sources(made, "team", SOURCE)
         web = {"name": "web", "image": "hivemind/whoami", "replicas": 2, "env": {"GREETING": MARKUP}}
         crash = {"name": "crash", "image": "busybox", "command": ["sh", "-c", f"echo '{MARKUP}'; exit 3"]}
         with made.client(1) as client:

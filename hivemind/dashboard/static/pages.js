@@ -2,6 +2,7 @@
 
 import { Alerts } from "./pages/alerts.js";
 import { Apps } from "./pages/apps.js";
+import { Catalog } from "./pages/catalog.js";
 import { Certificates } from "./pages/certificates.js";
 import { Deploy } from "./pages/deploy.js";
 import { Domains } from "./pages/domains.js";
@@ -47,6 +48,7 @@ export const SECTIONS = [
       { path: "kept-copies", name: "Kept copies", icon: "", needs: "GET /kept-copies", page: Kept, under: "volumes" },
       { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },
       { path: "alerts", name: "Alerts", icon: "alerts", needs: "GET /alerts", page: Alerts },
+      { path: "catalog", name: "Catalogue", icon: "catalog", needs: "GET /catalog/templates", page: Catalog },
       { path: "deploy", name: "Deploy", icon: "deploy", needs: "POST /deploy", page: Deploy },
     ],
   },

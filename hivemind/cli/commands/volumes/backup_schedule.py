@@ -44,6 +44,18 @@ def backup_schedule() -> None:
 
 
 _FILE = BODY_FILE
+_TARGET_OPTIONS = (
+    click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
+    click.option("--s3-region", help="Region of the bucket."),
+    click.option(
+        "--s3-addressing-style",
+        type=click.Choice(["auto", "path", "virtual"]),
+        help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
+    ),
+    click.option("--s3-access-key-id", help="Access key ID (default: from the node's environment or role)."),
+    click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key."),
+    click.option("--passphrase-file", type=_FILE, help="Encrypt backups with the passphrase in this file."),
+)
 _OPTIONS = (
     click.option("--file", "-f", type=_FILE, help="YAML or JSON file with the body of POST /backup-schedules."),
     click.option("--volume", help="Local volume to back up."),
@@ -60,19 +72,10 @@ _OPTIONS = (
     click.option("--directory", help="Store backups in this existing directory on the volume's node."),
     click.option("--s3-bucket", help="Store backups in this S3 bucket."),
     click.option("--s3-prefix", help="Prefix of the object names."),
-    click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
-    click.option("--s3-region", help="Region of the bucket."),
-    click.option(
-        "--s3-addressing-style",
-        type=click.Choice(["auto", "path", "virtual"]),
-        help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
-    ),
-    click.option("--s3-access-key-id", help="Access key ID (default: from the node's environment or role)."),
-    click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key."),
+    *_TARGET_OPTIONS,
     click.option("--keep-count", type=click.IntRange(min=1), help="Number of backups to keep."),
     click.option("--keep-age", help="Delete backups older than this, such as 30d; the newest three are kept."),
     click.option("--compression", type=click.Choice(["zstd", "gzip"]), help="Compression of the backups."),
-    click.option("--passphrase-file", type=_FILE, help="Encrypt backups with the passphrase in this file."),
     click.option("--timeout", help="Time limit for a backup (default: 12h)."),
     click.option(
         "--verify-schedule", help="Cron expression for reading the newest backup back whole, such as @weekly."
@@ -81,6 +84,7 @@ _OPTIONS = (
 
 
 _add_options = combine_options(_OPTIONS)
+add_target_options = combine_options(_TARGET_OPTIONS)
 
 
 def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
@@ -88,6 +92,11 @@ def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any
     body |= pick_given(options, _PLAIN)
     merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
     _apply_dump_flags(body, options)
+    return apply_target_flags(body, options)
+
+
+def apply_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    """Apply the flags for the target and the passphrase to `body`, and return it. Raises click.UsageError."""
     s3 = pick_given(options, _S3, prefix="s3_")
     if options["s3_secret_key_file"] is not None:
         s3["secret_access_key"] = options["s3_secret_key_file"].read_text().strip()

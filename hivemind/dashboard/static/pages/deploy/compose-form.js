@@ -107,11 +107,12 @@ function withFile(files, path, file) {
   return file ? { ...files, [path]: file } : others;
 }
 
-/** @param {{objects: any[], warnings: string[]}} props */
-function Plan({ objects, warnings }) {
+/** @param {{objects: any[], warnings: string[], children?: any}} props `children` stand above the changes */
+export function Plan({ objects, warnings, children }) {
   const changes = objects.filter((one) => one.change !== "none");
   const same = objects.length - changes.length;
   return html`<${Panel} title="Plan" kind="plan">
+    ${children}
     <ul class="rows">
       ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${words(one.kind)}</span></span>
         ${one.fields?.length > 0 && html`<${Changes} rows=${one.fields.map((/** @type {any} */ { field, old: before, new: after }) => ({ field, before, after }))} />`}</li>`)}

@@ -1,0 +1,283 @@
+"""``hivemind catalog …``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+from msgspec.structs import replace
+
+from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_target_flags
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
+from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import add_request
+from hivemind.client.address import path_part
+from hivemind.deploying.changes import show_changes
+from hivemind.deploying.outcome import Begun, Watch, conclude_or_exit
+from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import print_remark, warn, warn_only_once
+from hivemind.terminal.table import escape_controls
+
+_FETCH_S = 660.0
+"""Any request may have to fetch a repository first, for which nodes give git ten minutes."""
+_TEMPLATES = {"TEMPLATE": "id", "CATEGORY": "category", "DESCRIPTION": "description"}
+_INSTALLED = {"STACK": "name", "TEMPLATE": "template", "DOMAIN": "domain", "OUTDATED": "is_outdated"}
+_SOURCES = {"NAME": "name", "URL": "url", "COMMIT": "commit", "LICENCE": "licence", "READ": "read_at"}
+
+
+@click.group()
+def catalog() -> None:
+    """Install known apps from templates. See `hivemind help catalog`."""
+
+
+def _send(session: Session, method: str, path: str, body: Row | None = None, **params: str | None) -> Row:
+    response = session.ask(lambda client: client.request(method, path, body=body, params=params, timeout_s=_FETCH_S))
+    return dict(response.data)
+
+
+def _print(text: str) -> None:
+    """Print lines that may come from a template."""
+    click.echo("\n".join(map(escape_controls, text.rstrip("\n").split("\n"))))
+
+
+def _fetch_rows(session: Session, path: str, field: str, **params: str | None) -> list[Row]:
+    answer = _send(session, "GET", path, None, **params)
+    for text in answer.get("warnings", ()):
+        warn(escape_controls(text))
+    return list(answer[field])
+
+
+@catalog.command()
+@click.argument("words", nargs=-1)
+@click.option("--category", help="Only templates with this category or tag.")
+@click.option("--source", help="Only templates of this source.")
+@list_options(_TEMPLATES)
+def search(session: Session, words: Sequence[str], category: str | None, source: str | None) -> list[Row]:
+    """Find templates by words in their names, descriptions and tags."""
+    keyword = " ".join(words) or None
+    return _fetch_rows(session, "/catalog/templates", "templates", keyword=keyword, category=category, source=source)
+
+
+@catalog.command()
+@click.argument("template")
+@details_options
+def info(session: Session, template: str) -> None:
+    """Show a template: its source and licence, its images and variables, and what it wants of the machines."""
+    source, _, name = template.rpartition("/")
+    row = _send(session, "GET", f"/catalog/templates/{path_part(name)}", source=source or None)
+    if session.output == "table":
+        row["variables"] = {each["name"]: _describe_default(each) for each in row["variables"]}
+        row["wants"] = "\n".join(row["wants"])
+    show(session.output, row)
+
+
+def _describe_default(variable: Row) -> str:
+    if variable["is_required"] or variable["is_generated"]:
+        return "(required)" if variable["is_required"] else "(generated)"
+    return str(variable["default"] or "(empty)")
+
+
+@catalog.command()
+@list_options(_INSTALLED)
+def ls(session: Session) -> list[Row]:
+    """List the stacks from templates, and whether their sources have newer ones."""
+    return _fetch_rows(session, "/catalog/installed", "stacks")
+
+
+def _read_folder(path: Path) -> dict[str, str]:
+    from api.formats.catalog.folders import read_templates
+
+    try:
+        return read_templates(path)
+    except OSError as error:
+        raise click.UsageError(f"{error.filename}: {error.strerror}") from None
+
+
+def _parse_values(context: click.Context, parameter: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:
+    if not all("=" in pair[1:] for pair in pairs):
+        raise click.BadParameter("expected NAME=VALUE")
+    return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
+
+
+def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
+    if place is None:
+        if any(value is not None for value in options.values()):
+            raise click.UsageError("the flags for S3 and --passphrase-file need --backup-to")
+        return None
+    s3 = re.fullmatch(r"s3://([^/]+)/?(.*)", place)
+    if s3 is None and not place.startswith("/"):
+        raise click.UsageError(f"--backup-to: expected s3://BUCKET/PREFIX or an absolute directory, got {place!r}")
+    where = {"directory": None if s3 else place, "s3_bucket": s3 and s3[1], "s3_prefix": s3 and s3[2]}
+    return apply_target_flags({}, options | where)
+
+
+@catalog.command()
+@click.argument("template", metavar="NAME_OR_FOLDER")
+@click.option("--domain", help="Domain of the app. Further services get names below it.")
+@click.option("--name", help="Name of the stack (default: the template's).")
+@click.option(
+    "--set", "values", multiple=True, metavar="NAME=VALUE", callback=_parse_values, help="Set a variable (repeatable)."
+)
+@click.option(
+    "--protect/--no-protect",
+    default=None,
+    help="Copy the volumes and PostgreSQL's commits to a second node (default: with three nodes).",
+)
+@click.option("--backup-to", metavar="PLACE", help="Back up each volume daily to s3://BUCKET/PREFIX or a directory.")
+@add_target_options
+@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
+@click.option("--timeout", type=Seconds(), default=600.0, show_default=True, help="Seconds to wait for each service.")
+@add_yes_option
+@pass_session
+def install(
+    session: Session,
+    template: str,
+    domain: str | None,
+    name: str | None,
+    values: dict[str, str],
+    protect: bool | None,
+    backup_to: str | None,
+    dry_run: bool,
+    detach: bool,
+    timeout: float,
+    yes: bool,
+    **target_options: Any,
+) -> None:
+    """Install a template as a stack, or update the stack to the template's newest version.
+
+    An update keeps the passwords, the earlier flags and your changes of the files. A path that begins with . or /
+    is a template on this machine: a file of Coolify, or a folder of Dokploy.
+    """
+    # A bare name stays that of the catalogue beside a folder of the same name, such as an export of its stack.
+    is_local = template.startswith((".", "/")) or template.endswith((".yaml", ".yml"))
+    is_local = is_local or Path(template, "template.toml").is_file()
+    body: Row = {"template_files": _read_folder(Path(template))} if is_local else {"template": template}
+    body |= {"name": name, "domain": domain, "values": values, "protect": protect}
+    body["backups"] = _read_backups(backup_to, target_options)
+    send = partial(_send, session, "POST", "/catalog/install")
+    while (plan := send(body | {"dry_run": True}))["missing"]:
+        _ask_for(plan["missing"], body, yes=yes)
+    with warn_only_once():
+        if dry_run or session.output == "table":
+            _show_plan(session, plan)
+        if dry_run:
+            return
+        confirm("Go on?", yes=yes)
+        body["revision"] = plan["revision"]
+        answer = print_warnings(session.output, send(body | {"stage": None if detach else "first"}))
+        if not detach:
+            watch = Watch(replace(session, namespace=plan["name"]), plan["name"], timeout, is_attended=True)
+            answer = conclude_or_exit(watch, Begun(answer, partial(send, body | {"stage": "last"})))
+    _show_result(session, answer, has_waited=not detach)
+
+
+def _ask_for(missing: Sequence[Row], body: Row, *, yes: bool) -> None:
+    """Put the answers for the `missing` variables into `body`. Raises click.UsageError if nobody can be asked."""
+    names = [escape_controls(each["name"]) for each in missing]
+    if not may_ask(yes=yes):
+        flags = ("--domain DOMAIN" if name == "domain" else f"--set {name}=VALUE" for name in names)
+        raise click.UsageError(f"the template needs {', '.join(flags)}")
+    for name, variable in zip(names, missing, strict=True):
+        answer = click.prompt("Domain" if name == "domain" else name, hide_input=variable["is_secret"], err=True)
+        (body if name == "domain" else body["values"])[variable["name"]] = answer
+
+
+def _show_plan(session: Session, plan: Row) -> None:
+    if session.output != "table":
+        show(session.output, plan)
+        return
+    template = plan["template"]
+    _print(f"Stack {plan['name']} from template {template['id']} (licence: {template['licence'] or 'not stated'})")
+    click.echo()
+    show_changes(session, plan)
+    addresses = [f"It answers at {', '.join(plan['addresses'])}."] if plan["addresses"] else []
+    for text in filter(None, (plan["diff"], "\n".join([*addresses, *plan["wants"], *plan["protection"]]))):
+        _print(f"\n{text}")
+    for text in plan["warnings"]:
+        warn(escape_controls(text))
+
+
+def _show_result(session: Session, answer: Row, *, has_waited: bool) -> None:
+    if session.output != "table":
+        show(session.output, answer)
+        return
+    if answer["instructions"]:
+        _print(f"\nThe template's author writes:\n{answer['instructions']}")
+    _print(f"\nStack {answer['name']} {'is running' if has_waited else 'is starting'}.")
+    for address in answer["addresses"]:
+        _print(f"  {address}")
+    for login in answer["logins"]:
+        _print(f"  {login['name']}: {login['value'] or '(needs the permission secrets:read)'}")
+    if answer["addresses"] and not answer["logins"]:
+        _print(
+            "The template names no login. Open the address now: many apps give their first visitor the admin's account."
+        )
+
+
+@catalog.group()
+def source() -> None:
+    """Manage the collections of templates."""
+
+
+@source.command("ls")
+@list_options(_SOURCES, readable=lambda row: {**row, "commit": row["commit"][:7]})
+def list_sources(session: Session) -> list[Row]:
+    """List the sources, in the order in which a name is looked up."""
+    return _fetch_rows(session, "/catalog/sources", "sources")
+
+
+def _put_source(session: Session, name: str, body: Row) -> None:
+    answer = _send(session, "PUT", f"/catalog/sources/{path_part(name)}", body)
+    show(session.output, print_warnings(session.output, answer))
+
+
+@source.command()
+@click.argument("name")
+@click.argument("place", metavar="URL_OR_FOLDER", required=False)
+@click.option("--branch", help="Branch of the repository (default: its own default).")
+@click.option("--repository-secret", help="Secret with an access token for a private repository.")
+@pass_session
+def add(session: Session, name: str, place: str | None, branch: str | None, repository_secret: str | None) -> None:
+    """Add a git repository or a folder of this machine, or replace the source NAME.
+
+    Without URL_OR_FOLDER, a public source that was removed comes back.
+    """
+    is_url = place is None or re.match(r"\w+://|[\w.-]+@[\w.-]+:", place)
+    body = {"url": place} if is_url else {"template_files": _read_folder(Path(place or ""))}
+    _put_source(session, name, {**body, "branch": branch, "repository_secret": repository_secret})
+
+
+@source.command()
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@pass_session
+def update(session: Session, names: Sequence[str]) -> None:
+    """Move sources to their newest commits, by default all repositories. No stack changes."""
+    from hivemind.client import ApiError
+
+    has_failed = False
+    for name in names or [each["name"] for each in _fetch_rows(session, "/catalog/sources", "sources") if each["url"]]:
+        try:
+            _put_source(session, name, {})
+        except ApiError as error:
+            if error.status != 400:
+                raise
+            has_failed = True
+            print_remark(f"error: source {name} stays as it is: {escape_controls(error.message)}")
+    for stack in _fetch_rows(session, "/catalog/installed", "stacks"):
+        if stack["is_outdated"]:
+            command = f"hivemind catalog install {stack['template']} --name {stack['name']}"
+            print_remark(
+                escape_controls(f"Stack {stack['name']} has a newer template: `{command}` shows what changes.")
+            )
+    if has_failed:
+        raise SystemExit(1)
+
+
+add_request(source, "rm", "DELETE", "/catalog/sources/{name}", "Remove a source. The stacks from its templates stay.")

@@ -1,0 +1,120 @@
+// A template, the form that installs it or updates a stack to it, and the result.
+
+import { part, post, withQuery } from "../../core/api.js";
+import { html, useState } from "../../core/html.js";
+import { useLive } from "../../core/live.js";
+import { place, to } from "../../core/router.js";
+import { useStore } from "../../core/store.js";
+import { Command, CopyButton } from "../../parts/command.js";
+import { Field, MoreFields, PlannedAction, useAttempt, useFields, usePlan } from "../../parts/form.js";
+import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
+import { Problem } from "../../parts/state.js";
+import { Plan } from "../deploy/compose-form.js";
+import { StackStatus } from "../stacks/sites.js";
+
+const UP = /** @type {[string, string][]} */ ([["Catalogue", "catalog"]]);
+const PROTECTION = [
+  ["", "With three nodes, or as before"],
+  ["true", "Yes"],
+  ["false", "No"],
+];
+
+/** @param {string} url */
+const link = (url) => url && html`<a href=${url} target="_blank" rel="noopener noreferrer">${url}</a>`;
+
+/** @param {{source: string, name: string}} props */
+export function Template({ source, name }) {
+  const { data: template, error } = useLive(withQuery(`/catalog/templates/${part(name)}`, { source }), { every: 300 });
+  const stack = useStore(place).query.get("stack") ?? "";
+  const [result, setResult] = useState(/** @type {any} */ (null));
+  if (!template) return html`<${Waiting} title=${name} up=${UP} error=${error} />`;
+  const origin = [template.source_url || template.source, template.commit.slice(0, 7)].filter(Boolean).join(" at ");
+  return html`<${Page} title=${template.title} up=${UP} about=${template.description}>
+    <div class="deploy">
+      ${result
+        ? html`<${Result} answer=${result} />`
+        : html`<${Panel} title="Template">
+              <${Facts} rows=${[["Website", link(template.website)], ["Source", origin], ["Licence of the template", template.licence || "not stated"], ["Images", Object.values(template.images).join(", ")]]} />
+              ${template.wants.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${text}</p>`)}
+            <//>
+            ${template.problem
+              ? html`<p class="problem" role="alert">It cannot be installed: ${template.problem}</p>`
+              : html`<${InstallForm} key=${stack} template=${template} stack=${stack} done=${setResult} />`}`}
+    </div>
+  <//>`;
+}
+
+/** The place of backups as the API has it; null for none. @param {Record<string, any>} fields */
+function readBackups({ place: text, endpoint, keyId, key, passphrase }) {
+  if (!text.trim()) return null;
+  const s3 = /^s3:\/\/([^/]+)\/?(.*)$/.exec(text.trim());
+  const login = { endpoint: endpoint.trim() || undefined, access_key_id: keyId.trim() || undefined, secret_access_key: key || undefined };
+  return { target: s3 ? { type: "s3", bucket: s3[1], prefix: s3[2], ...login } : { type: "directory", path: text.trim() }, passphrase: passphrase || null };
+}
+
+/** @param {{template: any, stack: string, done: (answer: any) => void}} props `stack`: the one to update; "": a new one */
+function InstallForm({ template, stack, done }) {
+  const { values: fields, field } = useFields({ name: stack, domain: "", protect: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "" });
+  const [given, setGiven] = useState(/** @type {Record<string, string>} */ ({}));
+  const { plan, make } = usePlan([fields, given]);
+  const { attempt, busy, error } = useAttempt();
+  const body = {
+    template: template.id,
+    name: fields.name.trim() || null,
+    domain: fields.domain.trim() || null,
+    values: Object.fromEntries(Object.entries(given).filter(([, value]) => value)),
+    protect: fields.protect ? fields.protect === "true" : null,
+    backups: readBackups(fields),
+  };
+  const review = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    return attempt(() =>
+      make(async () => {
+        const answer = await post("/catalog/install", { ...body, dry_run: true });
+        if (answer.missing.length) throw new Error(`The template needs ${answer.missing.map((/** @type {any} */ one) => one.name).join(", ")}.`);
+        return answer;
+      }),
+    );
+  };
+  const install = () => attempt(async () => done(await post("/catalog/install", { ...body, revision: plan.revision })), { noted: true });
+  const ask = (/** @type {any} */ { name, default: usual, is_required: required, is_generated: generated, is_secret: secret }) =>
+    html`<${Field} key=${name} label=${name} type=${secret ? "password" : "text"} value=${given[name] ?? ""} set=${(/** @type {string} */ value) => setGiven({ ...given, [name]: value })}
+      required=${required && !stack} more=${{ placeholder: stack ? "as before" : generated ? "generated" : usual, autocomplete: secret ? "new-password" : "off" }} />`;
+  const isS3 = fields.place.startsWith("s3:");
+  return html`<form onSubmit=${review}>
+    <${Panel} title=${stack ? `Update ${stack}` : "Install"}>
+      ${template.needs_domain && field("domain", "Domain", { required: !stack, hint: "It must lead to your nodes. Its certificate comes by itself.", more: { placeholder: stack ? "as before" : "app.example.com" } })}
+      ${template.variables.filter((/** @type {any} */ one) => one.is_required).map(ask)}
+      ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty for no backups." })}
+      ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "By default AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}
+      ${fields.place && field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. Keep it outside the cluster." })}
+      <${MoreFields}>
+        ${!stack && field("name", "Stack", { more: { placeholder: template.name } })}
+        ${field("protect", "Copies on a second node", { type: "choice", options: PROTECTION })}
+        ${template.variables.filter((/** @type {any} */ one) => !one.is_required).map(ask)}
+      <//>
+    <//>
+    <${Problem} error=${error} />
+    ${plan &&
+    html`<${Plan} objects=${plan.objects} warnings=${plan.warnings}>
+      ${plan.addresses.length > 0 && html`<p>Stack ${plan.name} answers at ${plan.addresses.join(", ")}.</p>`}
+      ${plan.wants.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${text}</p>`)}
+      ${plan.protection.map((/** @type {string} */ text) => html`<p key=${text}>${text}</p>`)}
+      ${plan.diff && html`<pre tabindex="0" aria-label="Changes of the files">${plan.diff}</pre>`}
+    <//>`}
+    <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label=${stack || plan?.diff ? "Update" : "Install"} run=${install} />
+    <${Command} words=${["catalog", "install", template.id, ...(body.name ? ["--name", body.name] : []), ...(body.domain ? ["--domain", body.domain] : [])]} />
+  </form>`;
+}
+
+/** @param {{answer: any}} props */
+function Result({ answer: { name, addresses, logins, instructions } }) {
+  const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 2 });
+  const account = logins.map((/** @type {any} */ { name: variable, value }) => [variable, value === null ? "hidden from you" : html`<code>${value}</code> <${CopyButton} text=${value} />`]);
+  return html`<${Panel} title=${`Stack ${name}`} actions=${html`<a class="button" href=${to("stacks", name)}>Open the stack</a>`}>
+    <${Problem} error=${error} />
+    <${Facts} rows=${[["Status", stack && html`<${StackStatus} stack=${stack} />`], ["Address", addresses.length > 0 && addresses.map((/** @type {string} */ url) => html`<div key=${url}>${link(url)}</div>`)], ...account]} />
+    ${addresses.length > 0 && !logins.length && html`<p>The template names no login. Open the address as soon as it runs: many apps give their first visitor the admin's account.</p>`}
+    ${instructions && html`<pre class="last" tabindex="0" aria-label="The template's instructions">${instructions}</pre>`}
+  <//>`;
+}

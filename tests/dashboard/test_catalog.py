@@ -1,0 +1,33 @@
+"""The catalogue in the dashboard. tests/e2e/test_catalog.py installs a database there."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.dashboard.conftest import MARKUP
+from tests.support.browser import faults
+
+pytestmark = pytest.mark.browser
+
+
+def test_a_template_is_found_and_planned_and_its_texts_stay_text(open_page: Any, cluster: Any) -> None:
+    hosts: set[str] = set()
+    page = open_page("catalog", prepare=lambda page: page.on("request", lambda each: hosts.add(each.url.split("/")[2])))
+    expect(page.get_by_role("link", name="broken")).to_be_visible()
+    page.get_by_label("Category").select_option("tools")
+    expect(page.get_by_role("link", name="broken")).to_be_hidden()
+    expect(page.get_by_text(MARKUP)).to_be_visible()
+    page.get_by_role("link", name="who").click()
+    page.get_by_label("Domain").fill("who.localhost")
+    page.get_by_label("GREETING").fill(MARKUP)
+    page.get_by_role("button", name="Show the plan").click()
+    expect(page.get_by_text("Stack who answers at https://who.localhost/.")).to_be_visible()
+    assert not faults(page)
+    assert not page.locator("main img, main a[href^=javascript]").count()
+    assert hosts <= {cluster.node(1).url.split("/")[2]}
+
+    page.goto(f"{cluster.node(1).url}/catalog/templates/team/broken")
+    expect(page.get_by_role("alert")).to_contain_text("It cannot be installed: broken.yaml: line 3")
