@@ -58,6 +58,7 @@ DOCKER = (
 ELSEWHERE = {
     "addresses": "tests/e2e/test_addresses_manual.py",
     "app-login": "tests/dashboard/test_app_login.py",
+    "catalog": "tests/e2e/test_catalog.py",
     "cloud": "tests/integration/test_cloud.py",
     "extending": "tests/hivemind/manual/test_generated.py",
     "image-scanning": "tests/integration/test_image_scans.py",
