@@ -250,6 +250,8 @@ async def test_a_broken_template_hides_no_other_and_texts_are_plain() -> None:
         assert reason in (await shop.send("GET", f"/catalog/templates/{name}"))["problem"]
         assert reason in (await plan_template(shop.admin, f"team/{name}")).refusal
     assert not (await plan_template(shop.admin, "team/book")).refusal
+    await shop.offer(make_dokploy("yaml"), "yonder")
+    assert (await shop.refuse(template="yaml"))[1].endswith("; try yonder/yaml")
 
 
 @pytest.fixture

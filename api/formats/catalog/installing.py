@@ -93,7 +93,10 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     values = Values(stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored)
     protect = record.protect if body.protect is None else body.protect
     protect = (can_protect(state, stack) or None) if protect is None else protect
-    new = await trio.to_thread.run_sync(partial(_make_files, state, template, values, protects=bool(protect)))
+    try:
+        new = await trio.to_thread.run_sync(partial(_make_files, state, template, values, protects=bool(protect)))
+    except InvalidRequest as error:
+        raise InvalidRequest(error.message + await _suggest_others(call, template)) from None
     _check_values(body.values, values)
     answer = InstallationAnswer(
         name=stack, message="Nothing was changed", template=template.item, revision=template.revision
@@ -185,6 +188,13 @@ async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str,
     if body.revision not in (None, template.revision):
         raise Conflict(f"revision: template {template.item.id} has changed since the plan")
     return template, stack, record
+
+
+async def _suggest_others(call: Call, template: Template) -> str:
+    """Return a clause about the templates with the same name in other sources; "" if there are none."""
+    known = (each.item for each in await call.services.get_shared(Catalog).list_templates(call, fetches=False))
+    others = [each.id for each in known if each.name == template.item.name and each != template.item]
+    return f"; try {' or '.join(others)}" if others else ""
 
 
 async def _load_own_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:

@@ -128,7 +128,8 @@ def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSour
     before = call.state.catalog_sources.get(name, CatalogSource(name=name))
     url = body.url or before.url or ("" if before.files else call.deps.settings.public_catalogs.get(name, ""))
     if not url:
-        raise InvalidRequest(f"url: required, or else `template_files`, since source {name!r} has no repository")
+        why = "is a folder, which is updated by adding it again" if before.files else "does not exist yet"
+        raise InvalidRequest(f"url: required, or else `template_files`: source {name!r} {why}")
     # The login of one repository is not sent to the next.
     kept = before if url == before.url else CatalogSource(name=name)
     branch = kept.branch if body.branch is None else body.branch

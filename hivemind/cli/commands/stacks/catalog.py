@@ -216,9 +216,9 @@ def _show_result(session: Session, answer: Row, *, has_waited: bool) -> None:
     for login in answer["logins"]:
         _print(f"  {login['name']}: {login['value'] or '(needs the permission secrets:read)'}")
     if answer["addresses"] and not answer["logins"]:
-        _print(
-            "The template names no login. Open the address now: many apps give their first visitor the admin's account."
-        )
+        manual = answer["template"]["website"] or "the app's manual"
+        _print(f"The template names no login: see {manual}.")
+        _print("Log in now: many apps have a well-known first password, or make their first visitor the admin.")
 
 
 @catalog.group()

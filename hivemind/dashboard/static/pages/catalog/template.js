@@ -108,13 +108,13 @@ function InstallForm({ template, stack, done }) {
 }
 
 /** @param {{answer: any}} props */
-function Result({ answer: { name, addresses, logins, instructions } }) {
+function Result({ answer: { name, addresses, logins, instructions, template } }) {
   const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 2 });
   const account = logins.map((/** @type {any} */ { name: variable, value }) => [variable, value === null ? "hidden from you" : html`<code>${value}</code> <${CopyButton} text=${value} />`]);
   return html`<${Panel} title=${`Stack ${name}`} actions=${html`<a class="button" href=${to("stacks", name)}>Open the stack</a>`}>
     <${Problem} error=${error} />
     <${Facts} rows=${[["Status", stack && html`<${StackStatus} stack=${stack} />`], ["Address", addresses.length > 0 && addresses.map((/** @type {string} */ url) => html`<div key=${url}>${link(url)}</div>`)], ...account]} />
-    ${addresses.length > 0 && !logins.length && html`<p>The template names no login. Open the address as soon as it runs: many apps give their first visitor the admin's account.</p>`}
+    ${addresses.length > 0 && !logins.length && html`<p>The template names no login: see ${link(template.website) || "the app's manual"}. Log in as soon as it runs: many apps have a well-known first password, or make their first visitor the admin.</p>`}
     ${instructions && html`<pre class="last" tabindex="0" aria-label="The template's instructions">${instructions}</pre>`}
   <//>`;
 }
