@@ -15,6 +15,7 @@ from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.queries.addresses import list_candidates
 from consensus.queries.protection import find_best_schedule, list_app_volumes, list_data_volumes
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -113,13 +114,12 @@ class MachineLoss:
         outcome: Outcome = "unknown"
         message = "the other nodes answer all domains, but only visitors whom DNS leads to them"
         remedy = "give each domain a record for each node, or one for a floating address: `hivemind help domains`"
-        others = [self._state.nodes[node_id] for node_id in self._others]
         floating = [
             row.address
             for row in self._state.addresses.values()
-            if not row.suspended and any(row.node_selector.items() <= node.labels.items() for node in others)
+            if any(node.id in self._others for node in list_candidates(self._state, row))
         ]
-        if not others:
+        if not self._others:
             outcome, message, remedy = "waits", "no other node answers the domains", _ADD_NODES
         elif floating:
             outcome, message, remedy = "moves", f"domains that lead to {min(floating)} move with that address", ""
