@@ -94,6 +94,10 @@ class ExtraFailed(CheckoutFailed):
         self.extra = extra
 
 
+class RefMissing(CheckoutFailed):
+    """The repository has no such branch or tag."""
+
+
 class _Moved(CheckoutFailed):
     """The server redirects to another URL."""
 
@@ -177,7 +181,7 @@ class Repository:
         try:
             await self._ask(folder, show, *_FETCH, refs=(ref,))
         except CheckoutFailed as error:
-            if ref.startswith("refs/heads/") and "find remote ref" in str(error):
+            if ref.startswith("refs/heads/") and isinstance(error, RefMissing):
                 raise CheckoutFailed(_describe_missing(ref.removeprefix("refs/heads/"))) from error
             if not (re.fullmatch("[0-9a-f]{7,64}", ref) and re.search("unadvertised|find remote ref", str(error))):
                 raise
@@ -527,6 +531,8 @@ def _explain(lines: list[str], exit_code: int) -> CheckoutFailed:
         return _Moved(last)
     if "could not read Username" in last or "Authentication failed" in last:
         return _LoginRefused("the repository does not exist, or it needs a login: expected one in repository_secret")
+    if "find remote ref" in _reason(lines):
+        return RefMissing(_reason(lines))
     return CheckoutFailed(_reason(lines) or f"git ended with exit code {exit_code}")
 
 

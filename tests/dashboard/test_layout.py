@@ -15,6 +15,7 @@ from playwright.sync_api import expect
 from tests.dashboard.test_pages import PAGES, TOO_WIDE, settled, visit
 from tests.support.browser import load, logged_in
 from tests.support.cluster import Cluster
+from tests.support.templates import make_coolify, replace_public_sources
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.browser, pytest.mark.haproxy]
@@ -30,6 +31,8 @@ OWN_PAGES = [
     *(f"volumes/{VOLUME}{tab}{HERE}" for tab in ("", "/files")),
     f"apps/{APP}-that-crashes{HERE}",
     f"domains/{DOMAIN}",
+    f"catalog/templates/team/{APP}",
+    "catalog/sources",
 ]
 MEASURE = """() => {
   const faults = new Set();
@@ -78,6 +81,7 @@ def cluster(tmp_path_factory):
     }
     (file := folder / "compose.yaml").write_text(yaml.safe_dump({"services": services, "volumes": {VOLUME: {}}}))
     with Cluster(nodes=1, data_dir=folder / "nodes") as made, made.client(1) as client:
+        replace_public_sources(made, "team", make_coolify(APP))
         done = made.cli(1, "stack", "deploy", "-c", str(file), STACK, "--detach")
         assert done.returncode == 0, done.stderr
 

@@ -12,6 +12,7 @@ import httpx2
 import pytest
 
 from tests.support.cluster import Cluster, clean_environment
+from tests.support.templates import make_coolify, replace_public_sources
 
 CHECKS = (
     "not_a_server_error",
@@ -37,6 +38,7 @@ EXCLUDED_PATHS = (
     "/alert-receivers",  # nodes would send to generated addresses
     "/alert-receivers/{receiver_name}",
     "/alert-receivers/{receiver_name}/test",
+    "/catalog/sources/{source_name}",
     "/login-providers",
     "/login-providers/{provider_name}",
     "/cloud/providers",
@@ -55,6 +57,7 @@ def test_every_response_conforms_to_the_openapi_document(tmp_path: Path) -> None
     assert PROGRAM is not None
     seconds = os.environ.get("HIVEMIND_SCHEMA_SECONDS", "600")
     with Cluster(data_dir=tmp_path / "cluster", nodes=3) as cluster:
+        replace_public_sources(cluster, "team", make_coolify())
         with cluster.client(1) as client:
             key = client.post("/api/auth/api-keys", json={"name": "fuzz"}).json()["data"]["key"]
             known = _create_objects(cluster, client)

@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 import httpx2
 
+from api.formats.catalog.model import PUBLIC_SOURCES
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
 from tests.support.waiting import wait_until
 from tests.sweep.daemon import PATIENCE_S, Daemon
@@ -81,6 +82,9 @@ class Scene:
         make("PUT", "/volumes/data/restore", archive({"file": "text"}, compressed=True))
         make("POST", "/priority-classes", {"name": "low", "value": 0})
         make("POST", "/cloud/providers", self.provider("cloud"))
+        for name in PUBLIC_SOURCES:
+            make("DELETE", f"/catalog/sources/{name}")
+        make("PUT", "/catalog/sources/team", {"url": self.stand_ins.git})
         make("POST", "/helm/repositories", {"name": "charts", "url": http})
         make("POST", "/security/secrets/create", {"name": "client", "value": CLIENT_SECRET})
         make("POST", "/login-providers", self.describe_login_provider("company", self.stand_ins.openid.url))
@@ -120,7 +124,8 @@ class Scene:
         """The paths of all objects but the standing ones, in an order in which they can be deleted."""
         paths = []
         for noun in self.nouns:
-            data = self.daemon.data("GET", f"{noun}?limit=1000")
+            has_pages = any(each["name"] == "limit" for each in self.document["paths"][noun]["get"]["parameters"])
+            data = self.daemon.data("GET", f"{noun}?limit=1000" if has_pages else noun)
             for item in next(value for value in data.values() if isinstance(value, list)):
                 if item.get("fingerprint") and item.get("in_use"):
                     continue  # A cluster cannot be without a gossip key.

@@ -23,6 +23,13 @@ from tests.support.smtp_server import SmtpServer
 from tests.sweep.sealed_host import IMAGE
 
 LOGIN = "ann:secret"
+TEMPLATE = f"""services:
+  web:
+    image: {IMAGE}
+    command: [sleep, "600"]
+    environment: [SERVICE_URL_WEB_80, A=$SERVICE_PASSWORD_A, "B=${{B:-b}}"]
+    volumes: ["data:/data"]
+"""
 DOCKERFILE = f'FROM {IMAGE}\nSTOPSIGNAL SIGKILL\nCMD ["sleep", "9999"]\n'
 _INDEX = {"apiVersion": "v1", "entries": {"shop": [{"name": "shop", "version": "1.0.0", "urls": ["shop.tgz"]}]}}
 _CHART = {
@@ -74,7 +81,7 @@ class StandIns:
 def stand_ins(folder: Path) -> Iterator[StandIns]:
     asked: Counter[str] = Counter()
     with GitServer(folder) as git, ThreadingHTTPServer(("127.0.0.1", 0), _handler(asked)) as http:
-        commit = git.push("Begin", {"Dockerfile": DOCKERFILE})
+        commit = git.push("Begin", {"Dockerfile": DOCKERFILE, "book.yaml": TEMPLATE})
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(git.certificate, folder / "key.pem")
         threading.Thread(target=http.serve_forever, daemon=True).start()

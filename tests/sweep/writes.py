@@ -27,7 +27,7 @@ from tests.sweep.fields import Path
 from tests.sweep.samples import SERVER, Samples
 from tests.sweep.scene import Scene, served_app
 from tests.sweep.sealed_host import IMAGE
-from tests.sweep.stand_ins import DOCKERFILE, LOGIN, archive, chart
+from tests.sweep.stand_ins import DOCKERFILE, LOGIN, TEMPLATE, archive, chart
 
 Request = tuple[str, str] | tuple[str, str, Any]
 """Method, path and body."""
@@ -69,7 +69,19 @@ Recipe = Callable[[str], Write]
 def recipes(scene: Scene) -> dict[str, list[Recipe]]:
     """By operation, such as ``POST /deploy``."""
     found: dict[str, Recipe | list[Recipe]] = {}
-    for group in (_apps, _documents, _jobs, _pipelines, _volumes, _contents, _network, _outside, _cluster, _access):
+    for group in (
+        _apps,
+        _documents,
+        _catalog,
+        _jobs,
+        _pipelines,
+        _volumes,
+        _contents,
+        _network,
+        _outside,
+        _cluster,
+        _access,
+    ):
         found |= group(scene)
     return {operation: each if isinstance(each, list) else [each] for operation, each in found.items()}
 
@@ -256,6 +268,28 @@ def _documents(scene: Scene) -> dict[str, Any]:
         "DELETE /helm/releases/{release_name}": of_release(lambda name: None),
         "POST /helm/releases/{release_name}/rollback": of_release(lambda name: {"revision": 1}),
         "POST /helm/releases/{release_name}/test": of_release(lambda name: {"detach": True}),
+    }
+
+
+def _catalog(scene: Scene) -> dict[str, Any]:
+    files = {"template_files": {"book.yaml": TEMPLATE}}
+
+    def install(template: dict[str, Any], name: str) -> Write:
+        backups = {"target": {"type": "directory", "path": BACKUPS}}
+        return Write({**template, "name": name, "domain": f"{name}.test", "values": {"B": "c"}, "backups": backups})
+
+    def remove(name: str) -> Write:
+        scene.daemon.data("PUT", f"/catalog/sources/{name}", files)
+        return Write(None, [name])
+
+    search = [("GET", "/catalog/templates")]
+    return {
+        "POST /catalog/install": [partial(install, {"template": "team/book"}), partial(install, files)],
+        "PUT /catalog/sources/{source_name}": [
+            lambda name: Write({"url": scene.stand_ins.git, "branch": "main"}, [name], then=search),
+            lambda name: Write(files, [name], then=search),
+        ],
+        "DELETE /catalog/sources/{source_name}": remove,
     }
 
 

@@ -33,7 +33,7 @@ from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
 from consensus.rights.access import Access, Need
 from consensus.store.names import find_key
-from runtime.pipelines.checkout import Repository
+from runtime.pipelines.checkout import RefMissing, Repository
 from runtime.pipelines.git_urls import CheckoutFailed, check_url
 
 _MOST_BYTES = 64 << 20
@@ -122,8 +122,8 @@ def describe_source(source: CatalogSource) -> CatalogSourceItem:
 def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSource:
     """Return the source `name` with the settings in `body`. Raises InvalidRequest."""
     if body.template_files is not None:
-        if body.url or body.branch or body.repository_secret:
-            raise InvalidRequest("template_files: expected either a folder's files or a repository, not both")
+        if given := [field for field in ("url", "branch", "repository_secret") if getattr(body, field)]:
+            raise InvalidRequest(f"{given[0]}: expected none beside `template_files`, which are those of a folder")
         return CatalogSource(name=name)
     before = call.state.catalog_sources.get(name, CatalogSource(name=name))
     url = body.url or before.url or ("" if before.files else call.deps.settings.public_catalogs.get(name, ""))
@@ -154,7 +154,7 @@ async def read_source(
                 commit = await repository.check_out_parts(source.branch or "HEAD", Path(folder), PATTERNS)
                 files = await trio.to_thread.run_sync(read_templates, Path(folder), source.name)
         except (CheckoutFailed, OSError) as error:
-            raise InvalidRequest(f"url: {error}") from None
+            raise InvalidRequest(f"{'branch' if isinstance(error, RefMissing) else 'url'}: {error}") from None
     templates = await trio.to_thread.run_sync(list_templates, source.name, files)
     if not templates:
         raise InvalidRequest(f"{field}: expected templates, as NAME.yaml for Coolify or NAME/template.toml for Dokploy")
