@@ -82,6 +82,8 @@ class Database:
             "args": ["postgres", "-c", "cluster_name=$(NODE)"],
             "env": {"PGDATA": self.data_path, "POSTGRES_INITDB_ARGS": "--data-checksums"},
             "secrets": [{"name": "password", "env": "POSTGRES_PASSWORD"}],
+            # From version 18 on, the image declares another path, whose volume would outlast the drill.
+            "image_volumes": "discard",
         }
 
     def remove(self) -> None:

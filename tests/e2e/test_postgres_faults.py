@@ -332,4 +332,4 @@ def test_an_upgrade_of_a_gigabyte_and_the_way_back(site: Site) -> None:
     wait_until(lambda: database.ask("SHOW server_version")[0].startswith("14"), WAIT_S, database.describe)
     print(f"{size}: upgraded in {upgraded_s - began_s:.0f} s, back in {time.monotonic() - back_s:.0f} s")
     assert database.ask(contents) == before
-    assert [each["reason"] for each in database.list_kept_copies()] == ["replaced"]
+    assert [each["reason"] for each in database.list_kept_copies()] == ["the data from before an undo"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from tests.e2e.installing import ROOT
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.cluster import clean_environment
+from tests.support.postgres_images import make_archive, name_image, why_missing
 from tests.support.program_images import POSTGRES_IMAGE
 from tests.support.waiting import wait_until
 
@@ -57,13 +59,19 @@ def test_a_database_survives_a_drain_and_a_power_cut(site: Site) -> None:
 
 
 @pytest.mark.soak
-def test_the_drill_reports_a_power_cut_and_removes_only_its_own(site: Site, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_managed", [True, False])
+def test_the_drill_reports_a_power_cut_and_removes_only_its_own(site: Site, tmp_path: Path, is_managed: bool) -> None:
     cluster = site.cluster
+    if is_managed and (reason := why_missing(18)):
+        pytest.skip(reason)
+    for host in cluster.lab.hosts if is_managed else ():
+        host.engine.load_image(make_archive(18))
     cluster.deploy(1, "bystander", 3)
     site.call("POST", "/volumes/create", {"name": "data"})
     os.mkfifo(switch := tmp_path / "switch")
-    options = ["--image", POSTGRES_IMAGE, "--node", cluster.node(2).name, "--timeout", str(WAIT_S), "--yes"]
-    options += ["--off", f"echo $NODE > {switch}", "--on", f"echo $ADDRESS > {switch}", "--plain-copies"]
+    options = ["--image", name_image(18)] if is_managed else ["--image", POSTGRES_IMAGE, "--plain-copies"]
+    options += ["--node", cluster.node(2).name, "--timeout", str(WAIT_S), "--yes"]
+    options += ["--off", f"echo $NODE > {switch}", "--on", f"echo $ADDRESS > {switch}"]
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     environment = clean_environment() | cluster.login_variables(1) | {"PATH": path}
     # -S: the drill needs no installed package.
@@ -93,7 +101,7 @@ def test_the_drill_reports_a_power_cut_and_removes_only_its_own(site: Site, tmp_
     print(report)
     assert drill.returncode == 0
     assert "beside default/bystander" in report
-    assert "if the machine was only cut off" in report
+    assert re.search("rows lost +0 of" if is_managed else "if the machine was only cut off", report)
     assert [app["name"] for app in site.call("GET", "/apps")["apps"]] == ["bystander"]
     assert [volume["namespace"] for volume in site.call("GET", "/volumes")["volumes"]] == ["default"]
     assert not site.call("GET", "/security/secrets")["secrets"]
