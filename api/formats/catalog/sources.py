@@ -38,7 +38,7 @@ from runtime.pipelines.git_urls import CheckoutFailed, check_url
 
 _MOST_BYTES = 64 << 20
 _MOST_PACKED_BYTES = 2 << 20
-"""Each public collection has about 250 KB."""
+"""The public collections have 170 and 310 KB."""
 _RETRY_S = 300.0
 """Without the network, each search would wait for it."""
 
