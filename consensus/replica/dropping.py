@@ -29,7 +29,7 @@ _WITH_DEPENDENTS: Mapping[str, Callable[[Draft, str], object]] = {
 _PLAIN = (
     *("settings", "network_policies", "priority_classes", "backup_schedules", "certificates", "acme_accounts"),
     *("alerts", "alert_receivers", "silences", "sent_alerts", "image_policies", "image_scans", "pipeline_notices"),
-    *("api_keys", "groups", "join_tokens", "catalog_sources"),
+    *("api_keys", "groups", "join_tokens"),
 )
 DROPPABLE = tuple(sorted((*_WITH_DEPENDENTS, *_PLAIN)))
 """The tables whose rows can be dropped. Rows of the others stand for data or machines, or other rows need them."""

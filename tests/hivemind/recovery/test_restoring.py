@@ -57,7 +57,7 @@ KEPT = {
     *("login_providers", "provider_users"),
     *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
     *("acme_accounts", "app_volumes", "stopped_apps", "image_checks", "upgrades", "volume_policies", "previews"),
-    *("second_factors", "export_marks", "last_deploys", "ownerships"),
+    *("second_factors", "export_marks", "last_deploys", "ownerships", "databases", "catalog_sources"),
 }
 EMPTIED = {
     "nodes",
