@@ -193,8 +193,9 @@ def _module(module: str, names: Iterable[str], models: Mapping[str, Model]) -> s
 
 def _package(by_module: Mapping[str, Iterable[str]]) -> str:
     public = {module: sorted(name for name in names if name[0] != "_") for module, names in sorted(by_module.items())}
+    # Imports are in ruff's order, which ignores case.
     imports = "\n".join(
-        f"from {PACKAGE}.{module} import (\n" + "".join(f"    {name},\n" for name in names) + ")"
+        f"from {PACKAGE}.{module} import (\n" + "".join(f"    {name},\n" for name in sorted(names, key=str.lower)) + ")"
         for module, names in public.items()
     )
     modules = "\n".join(
