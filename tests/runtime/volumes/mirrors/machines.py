@@ -148,7 +148,7 @@ class Machine:
     def find_copy(self, volume="data") -> Path:
         """Return the snapshot that this machine reports."""
         key = self.site.keys[volume]
-        return self.root / "mirrors" / key / self.mirrors._store.get_round(key).snapshot
+        return self.root / "mirrors" / key / self.mirrors.store.get_round(key).snapshot
 
 
 class Site:

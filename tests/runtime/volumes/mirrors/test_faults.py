@@ -107,7 +107,7 @@ async def test_a_power_cut_after_any_step_leaves_one_whole_round(tmp_path, btrfs
         site.arrange(a, b)
         await a.deliver(b)
 
-        store, disks = b.mirrors._store, []
+        store, disks = b.mirrors.store, []
         run_blocking = store.run_blocking
 
         async def run_and_copy_disk(function, *arguments):
@@ -314,7 +314,7 @@ async def test_a_writer_that_keeps_its_volume_reports_no_copy(tmp_path, btrfs_po
 
         monkeypatch.setattr(b.host.provider, "create_from", hang)
         site.world.feed.accepted(c.BeginHandover("data", "b"))
-        store, key = a.mirrors._store, site.group.keys["data"]
+        store, key = a.mirrors.store, site.group.keys["data"]
         await until(lambda: site.end_tasks() or store.get_round(key))
         site.world.feed.accepted(c.CancelHandover("data", site.group.handover.since_s, "cancelled"))
         await until(lambda: store.get_round(key) is None)
