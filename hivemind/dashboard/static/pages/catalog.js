@@ -89,7 +89,7 @@ function AddSource() {
     command=${["catalog", "source", "add", name || "NAME", body.url || "URL"]} run=${() => put(`/catalog/sources/${part(name.trim())}`, body)}>
     ${field("name", "Name", { required: true })}
     ${field("url", "Repository", { required: true, hint: "Its https:// address. The templates are in the format of Coolify or of Dokploy." })}
-    ${field("branch", "Branch", { hint: "By default that of the repository." })}
+    ${field("branch", "Branch", { hint: "Leave it empty for the repository's default branch." })}
     ${field("repository_secret", "Secret with its login", { hint: "For a private repository." })}
   <//>`;
 }

@@ -18,6 +18,9 @@ const NAMED = ["apps", "nodes", "jobs", "pipelines", "certificates"];
 export const REMEDIES = {
   "app-failing": ["Check the status and the logs of its replicas. If a change broke it, roll it back under Revisions.", "apps"],
   "site-failing": ["Check the failing requests and the app's last lines.", "apps", "requests"],
+  "commits-unconfirmed": ["Bring back the node with the database's copy, or add a node that can keep one.", "apps", "database"],
+  "archive-late": ["Check that the backup schedule's target is reachable and accepts its key.", "apps", "database"],
+  "archive-gap": ["Check which times can still be restored, and acknowledge the alert.", "apps", "database"],
   "rollout-failed": ["Check the logs of the failed replicas, correct the change and deploy again.", "apps", "revisions"],
   "new-image": ["Update the app with the same tag to roll the new image out.", "apps"],
   "poll-failed": ["Check the repository's address, its branch and the secret with its login. The cluster asks again each minute.", "pipelines"],

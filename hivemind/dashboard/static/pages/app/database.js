@@ -139,7 +139,7 @@ function Version({ database, app }) {
   const mount = app.volumes?.find((/** @type {any} */ one) => one.name === database.volume);
   const action =
     upgrade && !upgrade.finished_at
-      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app goes on with its data and its image unchanged."
+      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app keeps its data and its image."
           command=${["database", "upgrade", name, "--cancel", ...inNamespace(namespace)]} run=${() => del(pathOf(database, "/upgrade"))} done="Upgrade cancelled" />`
       : html`<${Upgrade} database=${database} />`;
   return html`<${Panel} title="Version" actions=${action}>

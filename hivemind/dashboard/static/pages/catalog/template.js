@@ -83,7 +83,7 @@ function InstallForm({ template, stack, done }) {
   const isS3 = fields.place.startsWith("s3:");
   return html`<form onSubmit=${review}>
     <${Panel} title=${stack ? `Update ${stack}` : "Install"}>
-      ${template.needs_domain && field("domain", "Domain", { required: !stack, hint: "It must lead to your nodes. Its certificate comes by itself.", more: { placeholder: stack ? "as before" : "app.example.com" } })}
+      ${template.needs_domain && field("domain", "Domain", { required: !stack, hint: "Point its DNS records at your nodes. The certificate is ordered automatically.", more: { placeholder: stack ? "as before" : "app.example.com" } })}
       ${template.variables.filter((/** @type {any} */ one) => one.is_required).map(ask)}
       ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty for no backups." })}
       ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "By default AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}
