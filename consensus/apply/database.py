@@ -10,11 +10,10 @@ from consensus.commands import ConfirmWalStream, ForgetDatabase, OpenWalStream, 
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import Database, WalStream
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_data_group, find_stream, list_volume_databases, may_commit_alone
-from consensus.queries.volume_groups import count_pool_hosts, make_default_policy
+from consensus.queries.volume_groups import count_database_copies, count_pool_hosts, make_default_policy
 
 
 def protect_volumes(draft: Draft, spec: AppSpec) -> None:
@@ -26,7 +25,7 @@ def protect_volumes(draft: Draft, spec: AppSpec) -> None:
         is_data = volume is not None and volume.type == "local" and not (mount.read_only or volume.snapshot)
         if is_data and mount.name not in state.volume_policies:
             policy = make_default_policy(state, mount.name)
-            draft.put(replace(policy, pooled=True, copies=max(policy.copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))))
+            draft.put(replace(policy, pooled=True, copies=count_database_copies(state, mount.name, hosts)))
 
 
 def report(draft: Draft, command: ReportDatabase) -> AnyOutcome:

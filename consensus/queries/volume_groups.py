@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.node import ConditionKind, Node
 from consensus.model.setting import section_of
 from consensus.model.task import Task
-from consensus.model.volume_group import VolumeGroup, VolumePolicy
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict, invalid, not_found
@@ -115,6 +115,11 @@ def count_pool_hosts(state: State, namespace: str) -> int:
     """Return how many of the nodes for a namespace can have a storage pool."""
     tenant = state.find_node_tenant(namespace)
     return sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
+
+
+def count_database_copies(state: State, volume: str, hosts: int) -> int:
+    """Return the copies for a database's volume without a policy. `hosts` is from `count_pool_hosts`."""
+    return max(make_default_policy(state, volume).copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
 
 
 def belongs_in_pool(state: State, volume: str) -> bool:

@@ -16,6 +16,7 @@ from consensus.model.volume_group import LEAST_NODES_TO_FENCE, PolicyRequest, Vo
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import (
+    count_database_copies,
     count_pool_hosts,
     find_policy,
     is_in_pool,
@@ -99,7 +100,7 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
                 yield Note(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
         else:
             before = find_policy(state, key)
-            copies = max(make_default_policy(state, key).copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
+            copies = count_database_copies(state, key, hosts)
             message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
             if copies == 1:
                 message += f"; a copy that takes over by itself needs {LEAST_NODES_TO_FENCE} nodes with a pool"
