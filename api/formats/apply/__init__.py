@@ -11,6 +11,7 @@ moves.py      the domains and ports that move from one app to another
 notes.py      what a file asks for and Hivemind does otherwise
 older_mounts.py  the mounts in a cluster with nodes of an older version
 previews.py   what the preview of a pull request gets of its files
+secret_rows.py the secrets in which stacks and releases keep their own data
 stages.py     what a deploy leaves until its new services are healthy
 substitutions.py  keeps the values of secret variables out of specs
 volume_policies.py  the copies and the failover that a file asks for its volumes

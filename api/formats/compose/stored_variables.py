@@ -11,14 +11,13 @@ from collections.abc import Mapping
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import Conflict, Unavailable
 from api.specs.secret_values import has_value
 from consensus.model.expansion import TooLarge
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.namespaces import map_namespaces
-from consensus.store.names import find_key
 
 NAME = "hivemind.variables"
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "$": "\\$", "\n": "\\n", "\r": "\\r"})
@@ -52,20 +51,19 @@ def write_variables(variables: Mapping[str, str]) -> str:
 
 def open_secret(call: Call, stack: str, name: str) -> bytes | None:
     """Return the value of a secret of the stack; None if there is none. Raises Unavailable."""
-    key = find_key(map_namespaces(call.state, "secrets"), stack, name)
+    row = find_secret(call.state, stack, name)
     try:
-        return None if key is None else call.deps.secret_values.open(call.state, key, call.state.secrets[key].version)
+        return None if row is None else call.deps.secret_values.open(call.state, row.name, row.version)
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
 
 
 def plan_secret(call: Call, stack: str, name: str, value: bytes, description: str) -> dict[str, Operation]:
     """Return the operation that gives a secret of the stack its value, by its title; none if it has it."""
-    key = find_key(map_namespaces(call.state, "secrets"), stack, name)
+    row = find_secret(call.state, stack, name)
     content = {"value": base64.b64encode(value).decode(), "encoding": "base64"}
-    if key is None:
-        new = {"name": name, "namespace": stack, "description": description}
-        return {f"secret {name}": Operation("POST", "/security/secrets/create", content | new)}
-    if has_value(call, call.state.secrets[key], value):
+    if row is None:
+        content["description"] = description
+    elif has_value(call, row, value):
         return {}
-    return {f"secret {name}": Operation("PUT", f"/security/secrets/{name}?namespace={stack}", content)}
+    return {f"secret {name}": plan_write(row, stack, name, content)}

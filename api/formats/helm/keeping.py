@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.apply.wanted import OWNER, Wanted
 from api.formats.helm.releases import SEE_VALUES, Revision, get_release_name
-from api.formats.helm.secrets import find_secret, plan_write
 from api.formats.kubernetes.manifests import Document, read_metadata
 from consensus.model.secret import Secret
 from consensus.model.versions import OBJECT, Versioned, find_object_key

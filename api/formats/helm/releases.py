@@ -12,7 +12,8 @@ from msgspec import Struct
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.helm.secrets import find_secret, list_secrets, plan_write
+from api.formats.apply.secret_rows import find_secret, plan_write
+from api.formats.helm.secrets import list_secrets
 from api.http.errors import NotFound
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus

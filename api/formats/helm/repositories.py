@@ -8,8 +8,9 @@ import msgspec
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.helm.charts.model import ChartRepository
-from api.formats.helm.secrets import find_secret, list_secrets, plan_write
+from api.formats.helm.secrets import list_secrets
 from api.http.errors import InvalidRequest
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.secret import Secret

@@ -1,0 +1,22 @@
+"""Finds and writes the secrets in which stacks and releases keep their own data."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from api.dispatch.batch import Operation
+from consensus.model.secret import Secret
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+def find_secret(state: State, namespace: str, name: str) -> Secret | None:
+    return state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), namespace, name))
+
+
+def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
+    """Return the operation that creates the secret, or changes it if there is one."""
+    if before is None:
+        return Operation("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
+    return Operation("PUT", f"/security/secrets/{name}?namespace={namespace}", content)
