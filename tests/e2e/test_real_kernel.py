@@ -134,11 +134,11 @@ class Node:
     def execute(self, service: str, script: str) -> str:
         return self.hivemind("exec", "-n", "shop", service, "sh", "-c", script)
 
-    def ask_doctor(self) -> dict[str, set[str]]:
-        """Returns the levels of the findings of each check."""
+    def ask_doctor(self, check: str) -> list[dict[str, str]]:
+        """Returns the findings of one check."""
         findings = json.loads(self.machine.shell("hivemind doctor -o json", check=False))
         print(*findings, sep="\n")
-        return {each["check"]: {f["level"] for f in findings if f["check"] == each["check"]} for each in findings}
+        return [each for each in findings if each["check"] == check]
 
 
 @pytest.fixture(scope="module", params=SETUPS)
@@ -180,15 +180,16 @@ def test_it_installs_behind_the_firewall(node: Node) -> None:
 
 def test_doctor_sees_the_closed_ports_until_the_commands_of_the_manual_open_them(node: Node) -> None:
     machine = node.machine
-    assert "problem" in node.ask_doctor()["firewall"]
+    assert "drops 4483/tcp" in str(node.ask_doctor("firewall"))
     with pytest.raises(LabError):
         run(["curl", "-sS", "--noproxy", "*", "--connect-timeout", "5", f"http://{machine.address}:4483/api/health"])
 
     page = (ROOT / "hivemind/docs/requirements.md").read_text()
     (commands,) = re.findall(rf"```sh\n({node.setup.program} .*?)```", page, re.DOTALL)
-    machine.shell(f"set -e\n{commands}")
-    levels = node.ask_doctor()
-    assert levels["firewall"] == levels["isolation"] == {"ok"}
+    machine.shell("set -e\n" + commands.replace("10.0.0.0/24", f"{machine.address.rpartition('.')[0]}.0/24"))
+    # The rules admit only some addresses, and a single machine does not know who will connect.
+    assert all(each["level"] == "ok" or "admit only" in each["text"] for each in node.ask_doctor("firewall"))
+    assert [each["level"] for each in node.ask_doctor("isolation")] == ["ok"]
     password = typed(machine, "journalctl -u hivemind | grep password").split()[-1]
     node.hivemind("login", "--password", password)
     typed(machine, "hivemind login", login=f"login --password {password}")

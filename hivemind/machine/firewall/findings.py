@@ -18,6 +18,7 @@ _MAX_SENDERS = 64
 _ZONE = re.compile(r"(?:filter_)?IN_(?!policy_)(.+)")
 """firewalld's chain for the packets that reach this machine in a zone, with either of its back ends."""
 _ANY_PORT = 8080
+_FOR_EACH = "for the ADDRESS of each of them, if there are any:"
 
 
 class Door(Struct, frozen=True, kw_only=True):
@@ -27,6 +28,7 @@ class Door(Struct, frozen=True, kw_only=True):
         users: who connects, for messages.
         address: this machine's address on `link`.
         senders: their addresses; empty if they are not known.
+        is_public: whether everybody may connect. Other doors are opened for one address at a time.
         if_closed: the level of the finding if the packets are dropped.
     """
 
@@ -35,6 +37,7 @@ class Door(Struct, frozen=True, kw_only=True):
     link: str
     address: Network
     senders: tuple[Network, ...] = ()
+    is_public: bool = False
     if_closed: Level = Level.PROBLEM
 
 
@@ -76,7 +79,8 @@ def _judge_door(tables: Sequence[Table], door: Door, internal: Sequence[Network]
         blocking = [obstacle for obstacles in dropped.values() for obstacle in obstacles]
         senders = f" ({_list_addresses(refused)})" if refused else ""
         text = f"{_name_firewalls(blocking)} drops {port_list(list(dropped))} from {door.users}{senders} on {door.link}"
-        yield Finding("firewall", door.if_closed, text, _quote(_open_ports(dropped)))
+        advice = _quote(_open_ports(door, dropped))
+        yield Finding("firewall", door.if_closed, text, advice if door.is_public else f"{_FOR_EACH} {advice}")
     for reason, ports in doubts.items():
         text = f"cannot tell whether {door.users} reach {port_list(list(dict.fromkeys(ports)))}: {reason}"
         yield Finding("firewall", Level.NOTE, text, "try it from one of them")
@@ -146,27 +150,44 @@ def _name_firewalls(obstacles: Iterable[Obstacle]) -> str:
     return f"{first} (like {' and '.join(others)})" if others else first
 
 
-def _open_ports(dropped: dict[Port, list[Obstacle]]) -> Iterator[str]:
+def _open_ports(door: Door, dropped: dict[Port, list[Obstacle]]) -> Iterator[str]:
     by_zone: dict[str, dict[str, None]] = {}
-    for (port, protocol), obstacles in dropped.items():
-        if (port, protocol) == VRRP:
-            of_firewalld, of_ufw = "--add-protocol=vrrp", "from any proto vrrp"
-            of_nft, of_iptables = f"meta l4proto {protocol}", f"-p {protocol}"
-        else:
-            of_firewalld, of_ufw = f"--add-port={port}/{protocol}", f"{port}/{protocol}"
-            of_nft, of_iptables = f"{protocol} dport {port}", f"-p {protocol} --dport {port}"
+    for port, obstacles in dropped.items():
         for obstacle in obstacles:
             firewall, table, chain = _name_firewall(obstacle), obstacle.table, obstacle.entry.chain
             if firewall == "firewalld":
                 zone = next((f" --zone={m[1]}" for name in obstacle.visited if (m := _ZONE.fullmatch(name))), "")
-                by_zone.setdefault(zone, {})[of_firewalld] = None
+                by_zone.setdefault(zone, {})[_word_for_firewalld(door, port)] = None
             elif firewall == "ufw":
-                yield f"ufw allow {of_ufw}"
+                yield f"ufw allow {_word_for_ufw(door, port)}"
             elif table.program == "nft":
-                yield f"nft insert rule {table.family} {table.name} {chain} {of_nft} accept"
+                yield f"nft insert rule {table.family} {table.name} {chain} {_word_for_nft(door, port)} accept"
             else:
-                yield f"{table.program} -t {table.name} -I {chain} {of_iptables} -j ACCEPT"
+                yield f"{table.program} -t {table.name} -I {chain} {_word_for_iptables(door, port)} -j ACCEPT"
     yield from (f"firewall-cmd --permanent{zone} {' '.join(options)}" for zone, options in by_zone.items())
+
+
+def _word_for_firewalld(door: Door, port: Port) -> str:
+    if door.is_public:
+        return f"--add-port={port[0]}/{port[1]}"
+    packets = "protocol value=vrrp" if port == VRRP else f"port port={port[0]} protocol={port[1]}"
+    return f"--add-rich-rule='rule family=ipv{door.address.version} source address=ADDRESS {packets} accept'"
+
+
+def _word_for_ufw(door: Door, port: Port) -> str:
+    if door.is_public:
+        return f"{port[0]}/{port[1]}"
+    return "from ADDRESS proto vrrp" if port == VRRP else f"from ADDRESS to any port {port[0]} proto {port[1]}"
+
+
+def _word_for_nft(door: Door, port: Port) -> str:
+    packets = f"meta l4proto {port[1]}" if port == VRRP else f"{port[1]} dport {port[0]}"
+    return packets if door.is_public else f"{'ip' if door.address.version == 4 else 'ip6'} saddr ADDRESS {packets}"
+
+
+def _word_for_iptables(door: Door, port: Port) -> str:
+    packets = f"-p {port[1]}" if port == VRRP else f"-p {port[1]} --dport {port[0]}"
+    return packets if door.is_public else f"-s ADDRESS {packets}"
 
 
 def _trust(dropped: Iterable[tuple[Network, Obstacle]]) -> Iterator[str]:

@@ -11,9 +11,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import psutil
+from msgspec.structs import replace
 
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.network import Encryption, OverlayMode
+from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.findings import VRRP, Finding, Level, Port
 from hivemind.machine.firewall import iptables, nftables
@@ -102,16 +104,24 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
     own, link = parse_network(address), find_link(address) or "lo"
     between: list[Port] = [(config.peer_port, "tcp"), (config.peer_port, "udp")]
     between += [] if tunnel is None else [(TUNNEL_PORTS[tunnel], "udp")]
-    seeds = []
-    for host in sorted({host for host, _ in config.join} - {config.advertise, address}):
+    known = {host for host, _ in config.join} | {host for _, host, _ in known_peers.load(config.data_dir)}
+    others, senders = sorted(known - {config.advertise, address}), []
+    for host in others:
         with suppress(ValueError):  # A host name.
-            seeds.append(parse_network(host))
-    senders = tuple(seed for seed in seeds if seed.version == own.version)
-    yield Door(users="other nodes", ports=tuple(between), link=link, address=own, senders=senders)
+            senders.append(parse_network(host))
+    nodes = Door(
+        users="other nodes",
+        ports=tuple(between),
+        link=link,
+        address=own,
+        senders=tuple(sender for sender in senders if sender.version == own.version),
+        # A single machine works with all of these ports closed, and is safer so.
+        if_closed=Level.PROBLEM if others else Level.NOTE,
+    )
+    yield nodes
     if runs_keepalived(config.data_dir):
-        users = "other holders of floating addresses"
-        yield Door(users=users, ports=(VRRP,), link=link, address=own, senders=senders)
-    yield Door(users="clients of the API", ports=((config.api_port, "tcp"),), link=link, address=own)
+        yield replace(nodes, users="other holders of floating addresses", ports=(VRRP,))
+    yield replace(nodes, users="clients of the API", ports=((config.api_port, "tcp"),), senders=())
     # Nodes may talk over a VPN, while visitors come by the default route.
     public, defaults = own_address(config.bind), DomainSettings()
     proxied = _find_proxy_ports()
@@ -120,6 +130,7 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
         ports=tuple((port, "tcp") for port in proxied or (defaults.http_port, defaults.https_port)),
         link=find_link(public) or link,
         address=parse_network(public),
+        is_public=True,
         if_closed=Level.PROBLEM if proxied else Level.NOTE,
     )
 

@@ -20,8 +20,10 @@ from contextlib import ExitStack, suppress
 from itertools import count, product
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.findings import Level
 from hivemind.machine.firewall import reading
@@ -53,8 +55,8 @@ def add_link(link="eth0", address=NODE):
     )
 
 
-def examine(*, advertise=NODE, join=(), has_overlay=True):
-    config = DaemonConfig(data_dir=Path("unused"), advertise=advertise, join=tuple((host, 7946) for host in join))
+def examine(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("unused")):
+    config = DaemonConfig(data_dir=data_dir, advertise=advertise, join=tuple((host, 7946) for host in join))
     return reading.examine(config, has_overlay=has_overlay)
 
 
@@ -204,6 +206,7 @@ def test_verdicts_on_random_rules_never_contradict_the_kernel(arrives, generate,
     assert min(verdicts.count("open"), verdicts.count("closed")) > verdicts.count("doubt")
 
 
+EACH = "for the ADDRESS of each of them, if there are any: "
 TRUST = "`firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16 && firewall-cmd --reload`"
 
 
@@ -211,13 +214,14 @@ def test_firewalld_is_closed_although_its_policy_accepts():
     add_link()
     load("firewalld-closed.nft")
     opening = "`firewall-cmd --permanent --zone=public {} && firewall-cmd --reload`".format
-    assert summarise(examine()) == [
+    rule = "--add-rich-rule='rule family=ipv4 source address=ADDRESS port port={} protocol={} accept'".format
+    assert summarise(examine(join=[NEIGHBOUR])) == [
         (
             "problem",
-            "firewalld drops 7946/tcp, 7946/udp, 4789/udp from other nodes on eth0",
-            opening("--add-port=7946/tcp --add-port=7946/udp --add-port=4789/udp"),
+            f"firewalld drops 7946/tcp, 7946/udp, 4789/udp from other nodes ({NEIGHBOUR}) on eth0",
+            EACH + opening(f"{rule(7946, 'tcp')} {rule(7946, 'udp')} {rule(4789, 'udp')}"),
         ),
-        ("problem", "firewalld drops 4483/tcp from clients of the API on eth0", opening("--add-port=4483/tcp")),
+        ("problem", "firewalld drops 4483/tcp from clients of the API on eth0", EACH + opening(rule(4483, "tcp"))),
         (
             "note",
             "firewalld drops 80/tcp, 443/tcp from clients of domains on eth0",
@@ -245,9 +249,9 @@ def test_open_ports_are_not_enough_for_firewalld():
 def test_ports_count_only_in_the_zone_of_the_link():
     add_link("eth1")
     load("firewalld-trusted.nft")
-    found = summarise(examine())
+    found = summarise(examine(join=[NEIGHBOUR]))
     assert [level for level, _, _ in found] == ["problem", "problem", "note"]
-    assert all("--zone=internal --add-port" in advice for _, _, advice in found)
+    assert all("--zone=internal --add-" in advice for _, _, advice in found)
 
 
 def test_the_overlay_has_the_ranges_and_the_tunnel_of_the_running_daemon():
@@ -256,20 +260,29 @@ def test_the_overlay_has_the_ranges_and_the_tunnel_of_the_running_daemon():
     sh("iptables -N HIVEMIND-OVERLAY; iptables -A HIVEMIND-OVERLAY -s 10.99.0.0/16 -j ACCEPT")
     sh("ip link add hivemind-wg type bridge")
     port, trust = (advice for _, _, advice in summarise(examine(join=[NEIGHBOUR])))
-    assert "--add-port=51842/udp " in port
+    assert "port=51842 protocol=udp " in port
     assert trust == TRUST.replace("244", "99")
 
 
 def test_ufw_needs_ports_only(monkeypatch):
     add_link()
     load("ufw-closed.rules")
-    assert [(level, advice) for level, _, advice in summarise(examine())] == [
-        ("problem", "`ufw allow 7946/tcp && ufw allow 7946/udp && ufw allow 4789/udp`"),
-        ("problem", "`ufw allow 4483/tcp`"),
+    allow = "ufw allow from ADDRESS to any port {} proto {}".format
+    assert [(level, advice) for level, _, advice in summarise(examine(join=[NEIGHBOUR]))] == [
+        ("problem", f"{EACH}`{allow(7946, 'tcp')} && {allow(7946, 'udp')} && {allow(4789, 'udp')}`"),
+        ("problem", f"{EACH}`{allow(4483, 'tcp')}`"),
         ("note", "`ufw allow 80/tcp && ufw allow 443/tcp`"),
     ]
     monkeypatch.setattr(reading, "_find_proxy_ports", lambda: [8443])
     assert summarise(examine())[-1][::2] == ("problem", "`ufw allow 8443/tcp`")
+
+
+def test_closed_ports_become_a_problem_when_another_machine_has_joined(tmp_path):
+    add_link()
+    load("ufw-closed.rules")
+    for members, level in (([NODE], "note"), ([NODE, NEIGHBOUR], "problem")):
+        (tmp_path / known_peers.FILE).write_bytes(msgspec.msgpack.encode([(each, each, 7946) for each in members]))
+        assert [each[0] for each in summarise(examine(data_dir=tmp_path))] == [level, level, "note"]
 
 
 def test_rules_for_some_senders_are_judged_by_the_nodes_to_join():
@@ -302,14 +315,18 @@ def test_nodes_arrive_by_the_link_of_the_advertised_address():
         "nft 'add table inet f; add chain inet f out { type filter hook forward priority 0; policy drop; }'",
     ],
 )
-def test_the_advised_commands_open_other_firewalls(arrives, closing):
+def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_strangers(arrives, closing):
     sh(closing)
-    found = summarise(examine())
+    private = (("udp", 4789), ("tcp", 7946), ("tcp", 4483))
+    before = [arrives(STRANGER, *port) for port in private]
+    found = summarise(examine(join=[NEIGHBOUR]))
     assert "problem" in [level for level, _, _ in found]
     for _, _, advice in found:
-        sh(advice.split("`")[1])
-    assert not summarise(examine())
-    assert all(arrives(STRANGER, *port) for port in (("udp", 4789), ("tcp", 7946), ("tcp", 443)))
+        sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
+    assert "drops" not in str(examine(join=[NEIGHBOUR]))
+    assert all(arrives(NEIGHBOUR, *port) for port in private)
+    assert [arrives(STRANGER, *port) for port in private] == before
+    assert arrives(STRANGER, "tcp", 443)
 
 
 def test_a_condition_that_is_not_understood_is_named():
@@ -338,13 +355,16 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
     assert "VRRP" not in str(examine())
     monkeypatch.setattr(reading, "runs_keepalived", lambda _: True)
     [advice] = [advice for _, text, advice in summarise(examine()) if "drops VRRP from other holders" in text]
-    sh(advice.split("`")[1])
-    assert "VRRP" not in str(summarise(examine()))
+    sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
+    assert "VRRP" not in str(summarise(examine(join=[NEIGHBOUR])))
 
 
 @pytest.mark.parametrize(
     ("ruleset", "command"),
-    [("ufw-closed.rules", "ufw allow from any proto vrrp"), ("firewalld-ports.nft", "--add-protocol=vrrp")],
+    [
+        ("ufw-closed.rules", "ufw allow from ADDRESS proto vrrp"),
+        ("firewalld-ports.nft", "ADDRESS protocol value=vrrp accept"),
+    ],
 )
 def test_vrrp_is_opened_in_the_words_of_the_firewall(ruleset, command, monkeypatch):
     add_link()
