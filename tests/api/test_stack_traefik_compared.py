@@ -226,9 +226,12 @@ def compare(services, result, backends, folder):
 def check(services, backends, folder):
     result = translate(services)
     keys = [route.key for app in result.apps.values() for route in app.routes]
-    # The cluster refuses a route that two apps have.
-    if result.refusals or not keys or len(set(keys)) < len(keys):
-        pytest.skip("nothing is served")
+    if result.refusals:
+        pytest.skip("the translation refuses the file")
+    if not keys:
+        pytest.skip("the file has no route")
+    if len(set(keys)) < len(keys):
+        pytest.skip("the cluster refuses a route that two apps have")
     _, differences = compare(services, result, backends, folder)
     labels = [f"{name}: {k}={v}" for name, each in services.items() for k, v in each["labels"].items()]
     shown = [line for line in labels if "http.middlewares." not in line]
