@@ -277,6 +277,8 @@ WHOLE_DEPLOYS = 5
 """From this level on, a stack has a checkpoint to return to, and a published port changes without new replicas."""
 VERIFIED_BACKUPS = 5
 """From this level on, backup schedules can read their backups back."""
+INCREMENTAL_BACKUPS = 5
+"""From this level on, backup schedules can store only the blocks that have changed."""
 COMPARED_AGES = 5
 """From this level on, the cluster alerts about wrong clocks and about disks that went back to an earlier state."""
 SECRET_REFERENCES = 5
@@ -576,7 +578,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (CancelPipelineRun, "message"): WHOLE_DEPLOYS,
     (EndBackup, "stored_number"): COMPARED_AGES,
     (BackupSpec, "verify_schedule"): VERIFIED_BACKUPS,
-    (BackupSpec, "incremental"): 5,
+    (BackupSpec, "incremental"): INCREMENTAL_BACKUPS,
     (DeleteUser, "heir"): OWNERS,
     (Origin, "objects"): OWNERS,
     (AuditNote, "objects"): OWNERS,
