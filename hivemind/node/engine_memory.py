@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from consensus import durable
 from consensus.model.node import NodeFacts
-from hivemind.recovery import offline
+from hivemind.recovery import backup_file, offline
 
 log = structlog.get_logger()
 
@@ -62,7 +62,7 @@ def recall(data_dir: Path, node_id: str) -> EngineMemory | None:
         return None
     try:
         node = offline.replay(data_dir / "raft").state.nodes.get(node_id)
-    except offline.PROBLEMS as error:
+    except backup_file.PROBLEMS as error:
         log.warning("engine_not_recalled", reason=str(error))
         return None
     return None if node is None or not node.facts.engine else EngineMemory(docker_host="", facts=node.facts)

@@ -20,11 +20,8 @@ from consensus.replica.failed_entry import FailedEntry
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.renewal import sign_again
 from hivemind.peer.identity import Identity
-from hivemind.recovery import backup_file
 from hivemind.recovery.lacks import Lack, list_lost_with_nodes
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
-
-PROBLEMS = backup_file.PROBLEMS
 
 
 class Replay(Struct, frozen=True):
@@ -49,7 +46,7 @@ class Description(Struct, frozen=True):
 
 
 def describe(data_dir: Path) -> Description:
-    """Raises PROBLEMS."""
+    """Raises `backup_file.PROBLEMS`."""
     raft_dir = find_raft_dir(data_dir)
     about: dict[str, Any] = msgspec.to_builtins(offline.inspect(raft_dir))
     replayed = replay_entries(*offline.read(raft_dir))
@@ -67,7 +64,10 @@ def describe(data_dir: Path) -> Description:
 
 
 def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
-    """Write the state at the end of the log to `file`. Returns the entries that it lacks. Raises PROBLEMS."""
+    """Write the state at the end of the log to `file`. Returns the entries that it lacks.
+
+    Raises `backup_file.PROBLEMS`.
+    """
     raft_dir = find_raft_dir(data_dir)
     about, replayed = offline.inspect(raft_dir), replay_entries(*offline.read(raft_dir))
     header = SnapshotHeader(about.last_index, about.last_term, about.voters)
@@ -76,7 +76,7 @@ def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
 
 
 def recover(data_dir: Path) -> Description:
-    """See `consensus.raft.offline.make_sole_voter`. Raises PROBLEMS."""
+    """See `consensus.raft.offline.make_sole_voter`. Raises `backup_file.PROBLEMS`."""
     # First, so that nothing changes if this version cannot read the state.
     replay(find_raft_dir(data_dir))
     offline.make_sole_voter(find_raft_dir(data_dir))
@@ -84,7 +84,7 @@ def recover(data_dir: Path) -> Description:
 
 
 def renew_certificate(data_dir: Path, now_s: float) -> Identity:
-    """Give the node a new certificate, and return its identity. `now_s` is Unix time. Raises PROBLEMS."""
+    """Give the node a new certificate, and return its identity. `now_s` is Unix time. Raises `backup_file.PROBLEMS`."""
     cluster = replay(find_raft_dir(data_dir)).state.cluster
     if cluster is None:
         raise ValueError(f"the log in {data_dir} has no cluster yet: start the daemon with --join and --token")
@@ -103,7 +103,7 @@ def find_raft_dir(data_dir: Path) -> Path:
 
 
 def replay(raft_dir: Path) -> StateMachine:
-    """Return the replicated state at the end of the log. Raises PROBLEMS."""
+    """Return the replicated state at the end of the log. Raises `backup_file.PROBLEMS`."""
     return replay_entries(*offline.read(raft_dir)).fsm
 
 
