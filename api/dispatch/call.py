@@ -421,7 +421,9 @@ class Call:
 
     def read_list_request(self) -> lists.Request:
         """Return what the query asks of the route's list. Raises InvalidRequest."""
-        return lists.read(self.query, self._listing, Selector(self.state, self.reach, self.query.text(NAMESPACE.name)))
+        # The route's own parameters are for its handler, and are no filters.
+        query = self.query.omit(self.route.parameters)
+        return lists.read(query, self._listing, Selector(self.state, self.reach, self.query.text(NAMESPACE.name)))
 
     async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Response:
         """Convert `sources` with `show`, and return the page that the query selects.

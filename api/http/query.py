@@ -34,6 +34,11 @@ class Query:
                 expected = ", ".join(sorted(names)) or "none"
                 raise InvalidRequest(f"unknown parameter {name!r}; there are: {expected}")
 
+    def omit(self, parameters: Iterable[Parameter]) -> Query:
+        """Return a copy without `parameters`."""
+        names = {parameter.name for parameter in parameters}
+        return Query(pair for pair in self.values.items() if pair[0] not in names)
+
     def take(self, name: str) -> str | None:
         """Remove the parameter `name` and return its text."""
         return self.values.pop(name, None)

@@ -100,6 +100,13 @@ async def test_an_invalid_field_is_named(admin: Any, volume: None, wrong: dict[s
     assert (await admin.get("/backup-schedules"))["total"] == 0
 
 
+async def test_the_list_of_stored_backups_takes_the_node_that_reads_them(admin: Any, volume: None, world: Any) -> None:
+    await admin.send("POST", "/backup-schedules", BODY)
+    world.volumes.backups["nightly"] = {NAME: b"old"}
+    listed = await admin.get("/backup-schedules/nightly/backups?node=node-1&bytes=3")
+    assert [each["name"] for each in listed["backups"]] == [NAME]
+
+
 async def test_stored_backups_are_listed_and_restored(admin: Any, volume: None, world: Any) -> None:
     await admin.send("POST", "/backup-schedules", BODY)
     status, error = await admin.send("POST", "/volumes/v/restore", {"schedule": "nightly"})
