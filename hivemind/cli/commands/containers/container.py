@@ -45,6 +45,8 @@ def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
     yield from list_notes(rows)
     if not rows:
         yield "`hivemind app ls` also lists the apps that are stopped"
+        if click.get_current_context().params.get("node"):
+            yield "--node takes a node's whole ID, as `hivemind node ls` shows it"
 
 
 @container.command("ls")
