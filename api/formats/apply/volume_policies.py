@@ -16,6 +16,7 @@ from consensus.model.volume_group import LEAST_NODES_TO_FENCE, PolicyRequest, Vo
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import (
+    count_copies,
     count_database_copies,
     count_pool_hosts,
     find_policy,
@@ -95,9 +96,14 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
         if not hosts:
             yield Note(place, f"no node can have a storage pool, which database {app} needs for copies and archives")
         elif request is not None or key in state.volume_policies:
-            if not (request or PolicyRequest()).apply_to(find_policy(state, key)).needs_pool:
+            asked = request or PolicyRequest()
+            if not asked.apply_to(find_policy(state, key)).needs_pool:
                 advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
                 yield Note(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
+            elif asked.copies is None and hosts >= LEAST_NODES_TO_FENCE and count_copies(state, key) == 1:
+                # A volume keeps the one copy that it got in a smaller cluster.
+                advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
+                yield Note(place, f"has no copy on another node, so {app} does not survive its machine: {advice}")
         else:
             before = find_policy(state, key)
             copies = count_database_copies(state, key, hosts)
