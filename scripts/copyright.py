@@ -25,11 +25,11 @@ class LicenceProblem(Exception):
 
 
 def licence(distribution: Distribution) -> str:
-    """The licence by the distribution's metadata: an expression, else the classifiers, else free text."""
+    """Return the licence by the metadata's expression, classifiers or free text, else by the title of its file."""
     about = distribution.metadata.json
     names = [line.rpartition(" :: ")[2] for line in about.get("classifier", []) if line.startswith("License ::")]
     terms = about.get("license_expression") or " or ".join(names) or about.get("license", "")
-    return str(terms).partition("\n")[0]
+    return str(terms or next(texts(distribution), "")).partition("\n")[0]
 
 
 def texts(distribution: Distribution) -> Iterator[str]:

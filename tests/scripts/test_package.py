@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from hivemind.installation.program import libraries
+from scripts.copyright import notices
+
 SCRIPT = Path(__file__).parents[2] / "scripts/package"
 
 
@@ -23,3 +26,8 @@ def test_dpkg_accepts_the_control_file(tmp_path: Path) -> None:
     subprocess.run(["dpkg-deb", "--root-owner-group", "--build", tree, package], check=True)
     suggested = subprocess.check_output(["dpkg-deb", "--field", package, "Suggests"], text=True)
     assert suggested.strip().split(", ") == ["lego", "wireguard-tools"]
+
+
+def test_each_library_has_a_licence_that_the_package_may_have() -> None:
+    found = list(libraries().values())
+    assert len(list(notices(found))) == len([each for each in found if each.name != "hivemind"]) > 0
