@@ -173,6 +173,9 @@ def test_a_break_is_shown_with_its_reason_and_the_next_step(browser: Browser, sh
             expect(page.locator(".next")).to_contain_text(step)
         else:
             page.get_by_role("link", name="View details").click()
-            expect(page.locator(".why")).to_contain_text("exited with code 2" if name == "job" else reason)
+            if name == "job":
+                expect(page.locator(".why")).to_contain_text("exited with code 2")
+            else:
+                expect(page.get_by_role("table", name="schedules")).to_contain_text(reason)
         # Browsers report failed requests, such as those for the logs on a machine that is off.
         assert not [error for error in errors if not error.startswith("Failed to load resource")]

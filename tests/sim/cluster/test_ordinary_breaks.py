@@ -35,7 +35,7 @@ BREAKS = {
     "migration": (
         {"depends_on": AFTER_MIGRATION, "environment": {"MODE": "new"}},
         "relation exists",
-        "`hivemind logs migrate -n shop`",
+        "look in the logs",
     ),
 }
 """The change of the service, and parts of the reason and of the next step that the deploy must give."""
@@ -77,6 +77,10 @@ def test_a_broken_deploy(simulate, tmp_path, monkeypatch, name):
     assert time.monotonic() - began_s < LONGEST_S, said
     assert reason in said
     assert step in said.partition("Next: ")[2], said
+    if name == "migration":
+        # The return to the previous version has deleted the app, so its name no longer leads to the logs.
+        container = said.partition("hivemind container logs ")[2].split()[0]
+        assert reason in stack.get(f"/containers/{container}/logs")["logs"]
 
     def serves_as_before():
         app = stack.get("/apps/web")
