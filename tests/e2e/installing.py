@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import tomllib
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,7 @@ def pinned(first: Machine) -> dict[str, str]:
     return {"FIRST": first.address, "PIN": words[words.index("--pinnedpubkey") + 1]}
 
 
+@cache
 def build_package() -> Path:
     """The Debian package of this checkout. Skips the test where the machines cannot run."""
     if (reason := why_no_debian()) is not None:
