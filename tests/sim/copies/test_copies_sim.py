@@ -124,10 +124,14 @@ class World:
                 await self.machines[name].start()
         else:
             self._nursery.start_soon(self._strike, kind, writer, 1000, 0)
-        until_s = trio.current_time() + 30 + RESTART_LEASE_S * (kind == "restart")
+        until_s = trio.current_time() + 30 + RESTART_LEASE_S * (kind == "restart") + self._count_wait_for_copy_s()
         while self.answered_by == writer:
             assert trio.current_time() < until_s, f"{kind} of the writer needs a person: {self.group}"
             await trio.sleep(0.5)
+
+    def _count_wait_for_copy_s(self):
+        """Return how long a new writer may wait for another copy before it answers."""
+        return 0.0
 
     async def _wait_until_well(self):
         self.network.is_calm, began_s = True, trio.current_time()

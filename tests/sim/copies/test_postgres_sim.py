@@ -16,7 +16,9 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply import volume_writer
+from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.databases import find_confirmer
+from consensus.queries.volume_groups import find_policy
 from hivemind.orchestrator.volumes import failover
 from runtime.databases.confirmation import Confirmation
 from tests.sim.copies.postgres import DatabaseMachine
@@ -49,6 +51,11 @@ class DatabaseWorld(World):
 
     def _is_well(self):
         return super()._is_well() and bool(self.confirmer)
+
+    def _count_wait_for_copy_s(self):
+        # With two copies, the only other one is on the lost machine, and is replaced after this time.
+        is_waiting = self.without_copy == "wait" and find_policy(self.state, "data").copies == 2
+        return VolumeSettings().replace_after_s if is_waiting else 0.0
 
     async def _wait_for(self, condition, limit_s=60):
         with trio.move_on_after(limit_s):
