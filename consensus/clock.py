@@ -59,9 +59,15 @@ class Clock:
         self._seen_s: float | None = None
         """The machine's clock minus the steady clock at the last look; None before `start`."""
         self._even_since_s = 0.0
+        self._earliest_s = 0.0
 
-    def start(self) -> None:
-        """Begin to look for jumps of the machine's clock."""
+    def start(self, earliest_s: float = 0.0) -> None:
+        """Begin to look for jumps of the machine's clock.
+
+        `earliest_s` is the Unix time from which the node's certificate is valid. A node with an earlier time accepts no
+        other node, and so cannot learn the right one: a jump past `earliest_s` is taken as the correction.
+        """
+        self._earliest_s = earliest_s
         self._even_since_s = self._steady_s()
         self._seen_s, self._held_s, self.is_confirmed = self._machine_s() - self._even_since_s, None, False
 
@@ -79,7 +85,9 @@ class Clock:
             base_s = self._seen_s = machine_s - steady_s
             if abs(base_s - seen_s) > TOLERANCE_S:
                 self._even_since_s = steady_s
-                self._hold(seen_s if self._held_s is None else self._held_s)
+                former_s = seen_s if self._held_s is None else self._held_s
+                is_correction = not self.is_confirmed and former_s + steady_s < self._earliest_s <= machine_s
+                self._hold(base_s if is_correction else former_s)
         return machine_s if (held_s := self._held_s) is None else held_s + steady_s
 
     @property

@@ -60,6 +60,14 @@ def test_a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_others(coun
         assert (machines.list_errors(), round(machines.clocks[0].error_s)) == ([0] * count, error_s)
 
 
+def test_a_node_that_starts_before_its_certificate_follows_only_the_correction():
+    machines = Machines(-3e7)
+    machines.clocks[0].start(earliest_s=machines.true_s - 3600)
+    for error_s, followed_s in ((-6e7, -3e7), (0, 0), (3e7, 0), (-3e7, 0), (3600, 0)):
+        machines.errors_s[0] = error_s
+        assert machines.list_errors() == [followed_s]
+
+
 def test_a_majority_that_is_set_right_is_followed_at_once():
     machines = Machines(3600, 3600, 3600)
     machines.compare()
