@@ -63,7 +63,7 @@ class Daemon:
             current_part.set(parts.cluster.failures.open_part("daemon"))
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
             heap.exclude_objects()
-            CLOCK.start(self.core.identity.certificate.not_valid_before_utc.timestamp())
+            CLOCK.start(self.core.identity.valid_from_s)
             try:
                 async with trio.open_nursery() as nursery:
                     await self._start(parts, nursery)

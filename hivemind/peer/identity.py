@@ -122,16 +122,19 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         durable.write(folder / FILE, msgspec.json.format(msgspec.json.encode(self), indent=1))
         durable.sync_directory(data_dir)
 
+    @property
+    def valid_from_s(self) -> float:
+        """The Unix time from which the certificate is valid."""
+        return self.certificate.not_valid_before_utc.timestamp()
+
     def renew_due(self, now_s: float) -> bool:
         """Whether at least two thirds of the certificate's lifetime are over."""
-        certificate = self.certificate
-        start_s = certificate.not_valid_before_utc.timestamp()
-        end_s = certificate.not_valid_after_utc.timestamp()
+        start_s, end_s = self.valid_from_s, self.certificate.not_valid_after_utc.timestamp()
         return now_s >= start_s + (end_s - start_s) * 2 / 3
 
     def is_early(self, now_s: float) -> bool:
         """Whether the certificate is not valid yet."""
-        return now_s < self.certificate.not_valid_before_utc.timestamp()
+        return now_s < self.valid_from_s
 
     def expired(self, now_s: float) -> bool:
         """Whether the certificate has expired. The node must then join again with a token."""
