@@ -182,7 +182,11 @@ def _word_for_ufw(door: Door, port: Port) -> str:
 
 def _word_for_nft(door: Door, port: Port) -> str:
     packets = f"meta l4proto {port[1]}" if port == VRRP else f"{port[1]} dport {port[0]}"
-    return packets if door.is_public else f"{'ip' if door.address.version == 4 else 'ip6'} saddr ADDRESS {packets}"
+    return packets if door.is_public else f"{_name_nft_family(door.address)} saddr ADDRESS {packets}"
+
+
+def _name_nft_family(network: Network) -> str:
+    return "ip" if network.version == 4 else "ip6"
 
 
 def _word_for_iptables(door: Door, port: Port) -> str:
@@ -196,7 +200,7 @@ def _trust(dropped: Iterable[tuple[Network, Obstacle]]) -> Iterator[str]:
             yield f"firewall-cmd --permanent --zone=trusted --add-source={range_}"
         else:
             place = f"{obstacle.table.family} {obstacle.table.name} {obstacle.entry.chain}"
-            yield f"nft insert rule {place} {'ip' if range_.version == 4 else 'ip6'} saddr {range_} accept"
+            yield f"nft insert rule {place} {_name_nft_family(range_)} saddr {range_} accept"
 
 
 def _quote(commands: Iterable[str]) -> str:
