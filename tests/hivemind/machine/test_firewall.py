@@ -251,7 +251,8 @@ def test_ports_count_only_in_the_zone_of_the_link():
     load("firewalld-trusted.nft")
     found = summarise(examine(join=[NEIGHBOUR]))
     assert [level for level, _, _ in found] == ["problem", "problem", "note"]
-    assert all("--zone=internal --add-" in advice for _, _, advice in found)
+    for (_, _, advice), option in zip(found, ("--add-rich-rule", "--add-rich-rule", "--add-port"), strict=True):
+        assert f"--zone=internal {option}" in advice
 
 
 def test_the_overlay_has_the_ranges_and_the_tunnel_of_the_running_daemon():
@@ -323,7 +324,8 @@ def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_strang
     assert "problem" in [level for level, _, _ in found]
     for _, _, advice in found:
         sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
-    assert "drops" not in str(examine(join=[NEIGHBOUR]))
+    doubt = f"cannot tell whether clients of the API reach 4483/tcp: the rules admit only {NEIGHBOUR}"
+    assert [text for _, text, _ in summarise(examine(join=[NEIGHBOUR]))] == ([] if before[-1] else [doubt])
     assert all(arrives(NEIGHBOUR, *port) for port in private)
     assert [arrives(STRANGER, *port) for port in private] == before
     assert arrives(STRANGER, "tcp", 443)

@@ -124,9 +124,10 @@ class World:
                 await self.machines[name].start()
         else:
             self._nursery.start_soon(self._strike, kind, writer, 1000, 0)
-        until_s = trio.current_time() + 30 + RESTART_LEASE_S * (kind == "restart") + self._count_wait_for_copy_s()
+        until_s = trio.current_time() + 30 + RESTART_LEASE_S * (kind == "restart")
         while self.answered_by == writer:
-            assert trio.current_time() < until_s, f"{kind} of the writer needs a person: {self.group}"
+            wait_s = 0.0 if self.group.writer == writer else self._count_wait_for_copy_s()
+            assert trio.current_time() < until_s + wait_s, f"{kind} of the writer needs a person: {self.group}"
             await trio.sleep(0.5)
 
     def _count_wait_for_copy_s(self):
