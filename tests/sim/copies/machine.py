@@ -164,7 +164,9 @@ class Machine:
                 lambda: self._network.fsm.state.storage_pools[self.name].has_failed != self.has_failed_pool
             )
             await trio.sleep(2)
-            report = StoragePoolReport(node_id=self.name, kind="file", has_failed=self.has_failed_pool)
+            report = StoragePoolReport(node_id=self.name, kind="file")
+            if self.has_failed_pool:
+                report = StoragePoolReport(node_id=self.name, problem="the pool is read-only", has_failed=True)
             with suppress(ConsensusError):
                 await member.propose(c.ReportPool(report))
 
