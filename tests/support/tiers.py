@@ -31,6 +31,8 @@ BASE_PROGRAMS = """
     true truncate tty uname uniq wc which xargs yes
 """
 """All that quick tests find on their PATH, so that they pass where nothing else is installed."""
+SOAK_TIMEOUT_S = 3600
+"""The limit of a soak that has no `timeout` marker; thousands of seeds outlast the limit of the other tests."""
 _LEFT_OUT = "left_out"
 _TESTS = Path(__file__).parents[1]
 
@@ -69,8 +71,14 @@ class Tiers:
                 self._not_run.setdefault(reason, []).append(item.nodeid)
             else:
                 kept.append(item)
+                self._extend_timeout(item)
         self._config.hook.pytest_deselected(items=others)
         items[:] = kept
+
+    def _extend_timeout(self, item: pytest.Item) -> None:
+        has_limit = item.get_closest_marker("timeout") or self._config.getoption("timeout") is not None
+        if self._find_tier(item) == "soak" and not has_limit:
+            item.add_marker(pytest.mark.timeout(SOAK_TIMEOUT_S))
 
     def _find_tier(self, item: pytest.Item) -> str:
         markers = {marker.name for marker in item.iter_markers()}
