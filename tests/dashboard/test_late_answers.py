@@ -122,6 +122,23 @@ def test_a_dialog_closes_with_its_page(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_role("dialog")).to_have_count(0)
 
 
+def test_the_dialog_of_a_row_stays_open_when_rows_above_it_change(open_page: Any, cluster: Any) -> None:
+    with cluster.client(1) as client:
+        above, below = (
+            client.post("/api/users", json={"username": name, "password": "a long password"}).json()["data"]["id"]
+            for name in ("rowan", "rowena")
+        )
+        page = open_page("users")
+        page.get_by_role("button", name="User", exact=True).click()
+        page.get_by_role("row", name="rowena").get_by_role("button", name="Password").click()
+        password = page.get_by_role("dialog").get_by_label("New password")
+        password.fill("half typed")
+        client.delete(f"/api/users/{above}").raise_for_status()
+        expect(page.get_by_text("rowan", exact=True)).to_have_count(0)
+        expect(password).to_have_value("half typed")
+        client.delete(f"/api/users/{below}").raise_for_status()
+
+
 def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> None:
     app = {"name": "shop", "image": "hivemind/whoami", "replicas": 0, "env": {"COLOUR": "red"}}
     job = {"name": "report", "image": "busybox", "schedule": "@yearly"}

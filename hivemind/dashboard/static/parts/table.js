@@ -155,7 +155,7 @@ function Rows({ label, rows, columns, id, href, order, sort, note, plain }) {
     [column.number && "number", column.wide && "wide", column.wraps && "wraps", !(column.small ?? at < 2) && "large"].filter(Boolean).join(" ");
   const space = (/** @type {number} */ count) =>
     count > 0 && html`<tr class="space" aria-hidden="true"><td colspan=${columns.length} style=${{ height: `${count * ROW_PX}px` }}></td></tr>`;
-  // Rows of equal height are needed only where some are left out.
+  // Rows of equal height are needed only where some are left out. Keys count only within one flat list.
   return html`<div class=${`scroll ${note || rows.length < SPARE * 3 ? "few" : ""} ${plain ? "plain" : ""}`}>
     <table aria-label=${label} aria-rowcount=${note ? null : rows.length + 1}>
       <thead>
@@ -173,18 +173,17 @@ function Rows({ label, rows, columns, id, href, order, sort, note, plain }) {
       </thead>
       <tbody ref=${body}>
         ${space(first)}
-        ${rows.slice(first, last).map(
-          (/** @type {any} */ row, /** @type {number} */ at) =>
-            html`<tr key=${id(row)} class=${href ? "opens" : ""} aria-rowindex=${note ? null : first + at + 2} onClick=${href && open}>
-              ${columns.map((/** @type {any} */ column, /** @type {number} */ place) => {
-                const content = column.show ? column.show(row) : textOf(column.value(row));
-                return html`<td key=${column.title} class=${kind(column, place)}>
-                  ${place === 0 && href ? html`<a href=${href(row)}>${content}</a>` : content}
-                </td>`;
-              })}
-            </tr>
-            ${note && html`<tr key=${`note ${id(row)}`} class="below"><td colspan=${columns.length}>${note(row)}</td></tr>`}`,
-        )}
+        ${rows.slice(first, last).flatMap((/** @type {any} */ row, /** @type {number} */ at) => [
+          html`<tr key=${id(row)} class=${href ? "opens" : ""} aria-rowindex=${note ? null : first + at + 2} onClick=${href && open}>
+            ${columns.map((/** @type {any} */ column, /** @type {number} */ place) => {
+              const content = column.show ? column.show(row) : textOf(column.value(row));
+              return html`<td key=${column.title} class=${kind(column, place)}>
+                ${place === 0 && href ? html`<a href=${href(row)}>${content}</a>` : content}
+              </td>`;
+            })}
+          </tr>`,
+          ...(note ? [html`<tr key=${`note ${id(row)}`} class="below"><td colspan=${columns.length}>${note(row)}</td></tr>`] : []),
+        ])}
         ${space(rows.length - last)}
       </tbody>
     </table>
