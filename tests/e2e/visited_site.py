@@ -153,13 +153,22 @@ class VisitedSite:
             self.later.pop()()
         self.hosts.wait_whole()
         self.wait_protected()
-        wait_until(lambda: self.read_status() == "healthy", WAIT_S, lambda: str(self.hosts.call("GET", "/health")))
+        wait_until(
+            self._is_healthy, WAIT_S, lambda: str([self.hosts.call("GET", path) for path in ("/health", "/alerts")])
+        )
         assert fetch(self.hosts.address4, 80, "/photo") == _PHOTO
         if self._ledger is not None:
             database, writers = self._ledger
             acknowledged = {ack.number for ack in list(writers.acks)}
             assert acknowledged
             assert not acknowledged - database.read_numbers(self.hosts.address)
+
+    def _is_healthy(self) -> bool:
+        # Only a person ends the alert about a disk that was put back.
+        for alert in self.hosts.call("GET", "/alerts")["alerts"]:
+            if alert["kind"] == "disk-reverted":
+                self.write("POST", f"/alerts/{alert['id']}/acknowledge", {})
+        return self.read_status() == "healthy"
 
     def read_replication(self) -> dict[str, Any]:
         return self.hosts.call("GET", "/volumes/data?namespace=shop")["replication"] or {}
