@@ -156,7 +156,8 @@ def make_group(
     draft: Draft, volumes: Sequence[str], writer: str, keys: Mapping[str, str], before: Sequence[VolumeGroup] = ()
 ) -> VolumeGroup:
     """Return a group without mirrors. It has the `keys`, the lease and the history of the groups `before` it."""
-    promotions = [group.promotion for group in before if group.promotion and not group.keys.keys().isdisjoint(volumes)]
+    promoted = [group for group in before if group.promotion and not group.keys.keys().isdisjoint(volumes)]
+    last = max(promoted, key=lambda group: group.promotion.at_s if group.promotion else 0.0, default=None)
     return VolumeGroup(
         id=draft.mint(),
         namespace=draft.state.volumes[volumes[0]].namespace,
@@ -165,7 +166,8 @@ def make_group(
         epoch=draft.index,
         long_lease_s=max((group.long_lease_s for group in before), default=0.0),
         extended_at=max((group.extended_at for group in before), default=0),
-        promotion=max(promotions, key=lambda promotion: promotion.at_s, default=None),
+        promotion=None if last is None else last.promotion,
+        former_addresses=() if last is None else last.former_addresses,
     )
 
 

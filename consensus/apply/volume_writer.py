@@ -23,7 +23,7 @@ from consensus.commands import (
     StopForHandover,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import UNDO
+from consensus.log.features import UNDO, WRITERS_STAY_UP
 from consensus.model.copy_record import DumpLoad, copy_id, is_pooled
 from consensus.model.event import EventType
 from consensus.model.namespace import short
@@ -43,6 +43,7 @@ from consensus.queries.volume_groups import (
     list_group_tasks,
     list_placed_users,
     list_with_data,
+    list_writer_addresses,
 )
 
 # -- handovers
@@ -254,6 +255,8 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict(unconfirmed)
     if refusal := _check_copies(draft, group.volumes, command.engine_names):
         return refusal
+    if draft.state.feature_level >= WRITERS_STAY_UP:
+        group = replace(group, former_addresses=list_writer_addresses(draft.state, group))
     for each in list_placed_users(draft.state, group):
         if each.node_id == to:
             # It has that node's own data of a global app, which becomes a kept copy.

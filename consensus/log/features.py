@@ -570,7 +570,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (ReportCloudMachine, "stage"): FINDINGS,
     (StoragePoolReport, "has_failed"): WRITERS_STAY_UP,
     **{(kind, "lacks_copy"): WRITERS_STAY_UP for kind in (DelayFailover, Failover)},
-    **{(VolumeGroup, name): WRITERS_STAY_UP for name in ("lag_bounds", "no_room")},
+    **{(VolumeGroup, name): WRITERS_STAY_UP for name in ("lag_bounds", "no_room", "former_addresses")},
     (BindVolume, "cause"): UNDO,
     (RenewCopy, "load"): UNDO,
     (RemoveNode, "unless_last"): 5,

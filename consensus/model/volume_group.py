@@ -190,6 +190,7 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
         lag_bounds: by mirror, the seconds that its lag has not exceeded at any lease. A later leader knows from this
             that the time without leases is no lag.
         no_room: why the apps could start on no other node; "" if they could.
+        former_addresses: the addresses of the replicas that `promotion` has left behind. Their clients may still wait.
     """
 
     id: str
@@ -208,6 +209,7 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     promotion: Promotion | None = None
     lag_bounds: dict[str, float] = {}
     no_room: str = ""
+    former_addresses: tuple[str, ...] = ()
 
     @property
     def volumes(self) -> list[str]:

@@ -58,6 +58,12 @@ def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
     return [tasks[task_id] for task_id in sorted(tasks)]
 
 
+def list_writer_addresses(state: State, group: VolumeGroup) -> tuple[str, ...]:
+    """Return the IPv4 and IPv6 addresses of the group's replicas on its writer."""
+    tasks = (task for task in list_group_tasks(state, group) if task.node_id == group.writer)
+    return tuple(address for task in tasks for address in task.addresses if address)
+
+
 def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks whose containers may use the group's volumes, now or after a restart."""
     placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)

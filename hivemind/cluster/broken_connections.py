@@ -6,16 +6,15 @@ Such a replica sends no reset, and a client that waits for an answer would wait 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
 
 import structlog
 import trio
 from msgspec import Struct
 
-from consensus.model.volume_group import Promotion, VolumeGroup
-from consensus.queries.volume_groups import list_group_tasks
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.volume_groups import list_writer_addresses
 from consensus.replica.state_machine import StateMachine
-from consensus.store.state import State
 from hivemind.cluster.lost_machines import LostMachines
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.resets import Subnet
@@ -30,20 +29,30 @@ Reset = Callable[[Collection[Subnet], Collection[str]], Awaitable[int]]
 """As `resets.reset_connections`."""
 
 
-class _Writer(Struct, frozen=True):
-    """A group's writer at the last look. `addresses` are those of its replicas, by task id."""
+class _CutOff(Struct, frozen=True):
+    """The replicas of a writer that is being replaced, or was.
+
+    Attributes:
+        since_s: the start of the failover or its end, in Unix seconds.
+        is_replaced: whether their tasks have left the state, so that other tasks may have the addresses by now.
+    """
 
     node_id: str
-    promotion: Promotion | None
-    is_fenced: bool
-    addresses: dict[str, tuple[str | None, str | None]]
+    addresses: tuple[str, ...]
+    since_s: float
+    is_replaced: bool
 
 
 class BrokenConnections:
-    def __init__(self, fsm: StateMachine, machines: LostMachines, reset: Reset) -> None:
+    """`caught_up` returns once the replica has had the state of a leader."""
+
+    def __init__(
+        self, fsm: StateMachine, machines: LostMachines, reset: Reset, caught_up: Callable[[], Awaitable[None]]
+    ) -> None:
         self._fsm = fsm
         self._machines = machines
         self._reset = reset
+        self._caught_up = caught_up
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -65,29 +74,35 @@ class BrokenConnections:
             await self._try_reset(node_id, [node.subnet, node.subnet6], ())
 
     async def _follow_writers(self, nursery: trio.Nursery) -> None:
-        """The addresses are remembered, because a failover takes the former writer's tasks out of the state."""
-        writers: dict[str, _Writer] = {}
+        """Also acts on the last failover of each group, because it may have happened while this daemon was down."""
+        # In an earlier state, a writer may be cut off that serves again.
+        await self._caught_up()
+        known: set[_CutOff] = set()
         while True:
             inputs = self._fsm.state.select("volume_groups", *(["tasks"] if self._fsm.state.volume_groups else []))
-            before, writers = writers, _map_writers(self._fsm.state)
-            for group_id, writer in writers.items():
-                former = before.get(group_id)
-                if former and (writer.promotion != former.promotion or (writer.is_fenced and not former.is_fenced)):
-                    nursery.start_soon(self._reset_writer, group_id, former)
+            present = {each for group in self._fsm.state.volume_groups.values() for each in self._list_cut_off(group)}
+            for each in present - known:
+                nursery.start_soon(self._reset_writer, each)
+            known = present
             await self._fsm.wait_for_change(**inputs)
             await trio.sleep(_LOOK_S)
 
-    async def _reset_writer(self, group_id: str, former: _Writer) -> None:
+    def _list_cut_off(self, group: VolumeGroup) -> Iterator[_CutOff]:
+        if group.failover is not None and group.fence == "armed":
+            addresses = list_writer_addresses(self._fsm.state, group)
+            yield _CutOff(group.writer, addresses, group.failover.since_s, is_replaced=False)
+        if group.promotion is not None and group.former_addresses:
+            yield _CutOff(group.promotion.former, group.former_addresses, group.promotion.at_s, is_replaced=True)
+
+    async def _reset_writer(self, cut_off: _CutOff) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
-            group = self._fsm.state.volume_groups.get(group_id)
-            if group is None or (group.writer == former.node_id and group.failover is None):
+            state = self._fsm.state
+            if not any(cut_off in self._list_cut_off(group) for group in state.volume_groups.values()):
                 return
-            others = (
-                task for task in self._fsm.state.list_node_tasks(former.node_id) if task.id not in former.addresses
-            )
-            reused = {address for task in others for address in task.addresses if address}
-            await self._try_reset(former.node_id, [each for pair in former.addresses.values() for each in pair], reused)
+            tasks = state.tasks.values() if cut_off.is_replaced else ()
+            reused = {address for task in tasks for address in task.addresses if address}
+            await self._try_reset(cut_off.node_id, cut_off.addresses, reused)
 
     async def _try_reset(self, node_id: str, subnets: Collection[str | None], spared: Collection[str]) -> None:
         try:
@@ -97,12 +112,3 @@ class BrokenConnections:
         else:
             if count:
                 log.info("connections_reset", node=node_id, count=count)
-
-
-def _map_writers(state: State) -> dict[str, _Writer]:
-    def describe(group: VolumeGroup) -> _Writer:
-        tasks = (task for task in list_group_tasks(state, group) if task.node_id == group.writer)
-        is_fenced = group.failover is not None and group.fence == "armed"
-        return _Writer(group.writer, group.promotion, is_fenced, {task.id: task.addresses for task in tasks})
-
-    return {group.id: describe(group) for group in state.volume_groups.values()}

@@ -115,6 +115,16 @@ def check_outage(site, number, fault, *, alert=""):
     return f"commits paused {measure_longest_gap(client):.1f} s, and were steady after {served_s:.0f} s"
 
 
+def check_stopped_daemon(site, number):
+    """The daemon has missed the failover. Once it is back, the clients that wait on its machine get an error, too."""
+    is_writer, began_s = site.find_node("db") == number, time.time()
+    line = check_outage(site, number, site_faults.stop_daemon)
+    if is_writer:
+        site.wait_repaired()
+        wait_until(lambda: site.read("woken") >= int(began_s), 30, "an error in the API", errors=NOT_YET)
+    return line
+
+
 def check_full_node(site, _):
     """The copy is on a node without room for the database, so the volume moves on."""
     writer = site.find_node("db")
@@ -166,7 +176,7 @@ CASES = {
     "older log": partial(check_harmless, fault=site_faults.put_log_back),
     "power": check_power_cut,
     "cable": partial(check_outage, fault=site_faults.cut_cable),
-    "stop": partial(check_outage, fault=site_faults.stop_daemon),
+    "stop": check_stopped_daemon,
     "disk": partial(check_outage, fault=site_faults.break_disk, alert="pool-failed"),
     "engine": partial(check_outage, fault=site_faults.stop_engine),
     "full node": check_full_node,

@@ -1,0 +1,109 @@
+"""The resets of connections to a writer that a copy replaces, whenever the daemon starts."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.model.node import NodeStatus
+from hivemind.cluster.broken_connections import BrokenConnections
+from tests.consensus.making import running, spec
+from tests.hivemind.orchestrator.test_volume_groups import make_copied
+
+OLD, OLD6 = "10.0.1.2", "fd00::2"
+
+
+class NoMachineOff:
+    off = frozenset()
+
+    async def wait_changed(self, before):
+        await trio.sleep_forever()
+
+
+class Daemon:
+    """`reset` has the addresses whose connections it has ended."""
+
+    def __init__(self, nursery, cluster, caught_up=trio.lowlevel.checkpoint):
+        self.reset = set()
+        nursery.start_soon(BrokenConnections(cluster.fsm, NoMachineOff(), self._note, caught_up).run)
+
+    async def _note(self, subnets, spared):
+        self.reset |= {str(each.network_address) for each in subnets} - set(spared)
+        return 1
+
+
+def make_serving(**policy):
+    cluster = make_copied(**policy)
+    cluster.report(replace(running(), ip_address=OLD, ip6_address=OLD6), cluster.tasks("db")[0].id)
+    return cluster
+
+
+def promote(cluster):
+    cluster.accepted(c.PromoteCopy("data"))
+    cluster.finish(cluster.choose(n2=12))
+    cluster.settle()
+    assert cluster.group.writer == "n2"
+
+
+def bring_back(cluster):
+    cluster.set_status("n1", NodeStatus.READY)
+
+
+def regroup(cluster):
+    before = cluster.group.id
+    cluster.deploy("worker", ["data", "wal"])
+    assert cluster.group.id != before
+
+
+STEPS = [lambda cluster: cluster.lose_writer(), promote, bring_back, regroup]
+
+
+@pytest.mark.parametrize("failover", ["auto", "manual"])
+@pytest.mark.parametrize("missed", range(len(STEPS) + 1))
+async def test_clients_of_the_former_writer_are_reset_whatever_the_daemon_missed(
+    autojump_clock, nursery, failover, missed
+):
+    cluster = make_serving(failover=failover)
+    for step in STEPS[:missed]:
+        step(cluster)
+    daemon = Daemon(nursery, cluster)
+    for step in STEPS[missed:]:
+        await trio.sleep(30)
+        step(cluster)
+    await trio.sleep(30)
+    assert daemon.reset == {OLD, OLD6}
+
+
+@pytest.mark.parametrize(("failover", "reset"), [("auto", {OLD, OLD6}), ("manual", set())])
+async def test_only_a_fenced_writer_loses_its_clients_before_the_promotion(autojump_clock, nursery, failover, reset):
+    cluster = make_serving(failover=failover)
+    daemon = Daemon(nursery, cluster)
+    cluster.lose_writer()
+    await trio.sleep(30)
+    assert daemon.reset == reset
+
+
+async def test_a_later_replica_at_the_same_address_keeps_its_clients(autojump_clock, nursery):
+    cluster = make_serving()
+    for step in STEPS:
+        step(cluster)
+    cluster.accepted(c.DeployApp(spec("web")))
+    cluster.settle()
+    cluster.report(replace(running(), ip_address=OLD), cluster.tasks("web")[0].id)
+    daemon = Daemon(nursery, cluster)
+    await trio.sleep(30)
+    assert daemon.reset == {OLD6}
+
+
+async def test_a_failover_that_was_cancelled_while_the_daemon_was_down_resets_nothing(autojump_clock, nursery):
+    cluster, caught_up = make_serving(), trio.Event()
+    cluster.lose_writer()
+    daemon = Daemon(nursery, cluster, caught_up.wait)
+    await trio.sleep(30)
+    bring_back(cluster)
+    cluster.accepted(c.CancelFailover(cluster.group.id, cluster.group.failover.id))
+    caught_up.set()
+    await trio.sleep(30)
+    assert daemon.reset == set()
