@@ -70,8 +70,9 @@ http { server { listen 80; location / { proxy_pass http://api:8000; } location /
 """
 _PHOTO = "pixels" * 150_000
 _API = """
-mkdir -p /tmp/www && cd /tmp/www && echo 0 > committed && echo 0 > woken
-publish() { while read -r value; do echo "$value" > ".$1" && mv ".$1" "$1"; done; }
+# All values have one length, because httpd may take the length from one version of a file, and the text from the next.
+publish() { while read -r value; do printf '%20s' "$value" > ".$1" && mv ".$1" "$1"; done; }
+mkdir -p /tmp/www && cd /tmp/www && echo 0 | publish committed && echo 0 | publish woken
 psql -qc 'CREATE TABLE IF NOT EXISTS visits (at float8)'
 insert='INSERT INTO visits VALUES (extract(epoch FROM clock_timestamp())) RETURNING at;'
 while :; do
