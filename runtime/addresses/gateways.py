@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
-import socket
-import struct
 from collections.abc import Callable, Set
 
 import structlog
 import trio
 
 from runtime.addresses import kernel
+from runtime.network.pings import ping
 
 log = structlog.get_logger()
 
@@ -19,8 +17,6 @@ Path = tuple[str, bool]
 _INTERVAL_S = 1.0
 """Below keepalived's wait for a takeover. So a router that fails for all nodes moves no address."""
 _MISSES = 3
-_ECHO = struct.Struct("!BBHI")
-_REQUEST_AND_REPLY = {False: (8, 0), True: (128, 129)}
 
 
 class GatewayWatch:
@@ -51,8 +47,7 @@ class GatewayWatch:
     async def _check(self, path: Path) -> None:
         was_lost, has_answered = self.is_lost(path), False
         try:
-            with trio.move_on_after(_INTERVAL_S):
-                has_answered = await _ping(*path)
+            has_answered = await _ping_router(*path)
         except OSError as error:
             log.debug("gateway_not_reached", interface=path[0], reason=str(error))
         if has_answered:
@@ -64,20 +59,7 @@ class GatewayWatch:
             self._on_change()
 
 
-async def _ping(interface: str, ipv6: bool) -> bool:
-    """Return True when the router answers, and False at once if there is none. Raises OSError."""
+async def _ping_router(interface: str, ipv6: bool) -> bool:
+    """Return whether there is a router, and it answers. Raises OSError."""
     gateway = await trio.to_thread.run_sync(lambda: kernel.find_gateway(interface, ipv6=ipv6))
-    if gateway is None:
-        return False
-    (request, reply), token = _REQUEST_AND_REPLY[ipv6], int.from_bytes(os.urandom(4))
-    # For ICMPv6 the kernel replaces the checksum.
-    checksum = -((request << 8) + token) % 0xFFFF
-    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
-    with trio.socket.socket(family, socket.SOCK_RAW, protocol) as wire:
-        wire.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
-        await wire.sendto(_ECHO.pack(request, 0, checksum, token), (gateway, 0))
-        while True:
-            packet = await wire.recv(128)
-            echo = packet if ipv6 else packet[(packet[0] & 0xF) * 4 :]
-            if len(echo) >= _ECHO.size and _ECHO.unpack_from(echo)[::3] == (reply, token):
-                return True
+    return gateway is not None and bool(await ping([gateway], _INTERVAL_S, ipv6=ipv6, interface=interface))

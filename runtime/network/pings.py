@@ -1,4 +1,4 @@
-"""Asks other machines' kernels whether they run, by ICMP echo (RFC 792). They answer without a daemon."""
+"""Asks other machines' kernels whether they run, by ICMP echo (RFC 792, 4443). They answer without a daemon."""
 
 from __future__ import annotations
 
@@ -12,21 +12,32 @@ import trio
 
 from runtime.network.packets import compute_checksum
 
-_REQUEST, _REPLY = 8, 0
+_REQUEST_AND_REPLY = {False: (8, 0), True: (128, 129)}
 _HEADER = struct.Struct("!BBH")
 _TOKEN_BYTES = 12
 _READ_BYTES = 128
 
 
-async def ping(addresses: Collection[str], timeout_s: float) -> set[str]:
-    """Return those of the IPv4 `addresses` that answer within `timeout_s`. Needs root, and raises OSError."""
-    token, answered = secrets.token_bytes(_TOKEN_BYTES), set[str]()
-    request = _HEADER.pack(_REQUEST, 0, compute_checksum(_HEADER.pack(_REQUEST, 0, 0) + token)) + token
-    with socket.socket(socket.AF_INET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMP) as raw:
-        for address in addresses:
+async def ping(addresses: Collection[str], timeout_s: float, *, ipv6: bool = False, interface: str = "") -> set[str]:
+    """Return those of `addresses` that answer within `timeout_s`. Needs root, and raises OSError.
+
+    Args:
+        ipv6: whether all addresses are of IPv6; otherwise all are of IPv4.
+        interface: the name of the interface to send through; with "", the routes choose it.
+    """
+    # The sender does not tell whose answer it is: a router answers for an anycast address with one of its own.
+    by_token, answered = {secrets.token_bytes(_TOKEN_BYTES): address for address in addresses}, set[str]()
+    request, reply = _REQUEST_AND_REPLY[ipv6]
+    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
+    with socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol) as raw:
+        if interface:
+            raw.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
+        for token, address in by_token.items():
+            # For ICMPv6 the kernel replaces the checksum.
+            checksum = compute_checksum(_HEADER.pack(request, 0, 0) + token)
             # An address without a route is one that does not answer.
             with suppress(OSError):
-                raw.sendto(request, (address, 0))
+                raw.sendto(_HEADER.pack(request, 0, checksum) + token, (address, 0))
         until_s, is_late = trio.current_time() + timeout_s, False
         while not is_late and len(answered) < len(addresses):
             with trio.move_on_at(until_s) as scope:
@@ -35,8 +46,8 @@ async def ping(addresses: Collection[str], timeout_s: float) -> set[str]:
             is_late = scope.cancelled_caught
             with suppress(BlockingIOError):
                 while True:
-                    packet, (sender, _) = raw.recvfrom(_READ_BYTES)
-                    message = packet[4 * (packet[0] & 0x0F) :]
-                    if message[:1] == bytes([_REPLY]) and message[_HEADER.size :] == token and sender in addresses:
-                        answered.add(sender)
+                    packet = raw.recv(_READ_BYTES)
+                    message = packet if ipv6 else packet[4 * (packet[0] & 0x0F) :]
+                    if message[:1] == bytes([reply]) and message[_HEADER.size :] in by_token:
+                        answered.add(by_token[message[_HEADER.size :]])
     return answered
