@@ -1,4 +1,4 @@
-"""Ends this machine's connections to replicas that are off or fenced, so that their clients connect again at once.
+"""Ends this machine's connections to replicas that are off, fenced or without network, so that clients connect again.
 
 Such a replica sends no reset, and a client that waits for an answer would wait for hours.
 """
@@ -12,9 +12,11 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus.model.task import TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volume_groups import list_writer_addresses
 from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 from hivemind.cluster.lost_machines import LostMachines
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.resets import Subnet
@@ -58,6 +60,7 @@ class BrokenConnections:
         """Run until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_writers, nursery)
+            nursery.start_soon(self._follow_addresses, nursery)
             before: frozenset[str] = frozenset()
             while True:
                 off = self._machines.off
@@ -100,9 +103,24 @@ class BrokenConnections:
             state = self._fsm.state
             if not any(cut_off in self._list_cut_off(group) for group in state.volume_groups.values()):
                 return
-            tasks = state.tasks.values() if cut_off.is_replaced else ()
-            reused = {address for task in tasks for address in task.addresses if address}
-            await self._try_reset(cut_off.node_id, cut_off.addresses, reused)
+            await self._try_reset(cut_off.node_id, cut_off.addresses, _list_used(state) if cut_off.is_replaced else ())
+
+    async def _follow_addresses(self, nursery: trio.Nursery) -> None:
+        """An engine that stops may end the holder of a network before the replica has closed its sockets."""
+        await self._caught_up()
+        before = self._fsm.state
+        while True:
+            await self._fsm.wait_for_change(tasks=before.tasks)
+            await trio.sleep(_LOOK_S)
+            after = self._fsm.state
+            for node_id, addresses in _map_lost_addresses(before, after).items():
+                nursery.start_soon(self._reset_addresses, node_id, addresses)
+            before = after
+
+    async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
+        for pause_s in _PAUSES_S:
+            await trio.sleep(pause_s)
+            await self._try_reset(node_id, addresses, _list_used(self._fsm.state))
 
     async def _try_reset(self, node_id: str, subnets: Collection[str | None], spared: Collection[str]) -> None:
         try:
@@ -112,3 +130,19 @@ class BrokenConnections:
         else:
             if count:
                 log.info("connections_reset", node=node_id, count=count)
+
+
+def _map_lost_addresses(before: State, after: State) -> dict[str, list[str]]:
+    """Return by node the addresses that its replicas have lost in the midst of a run."""
+    lost: dict[str, list[str]] = {}
+    for task_id in after.tasks.diff(before.tasks):
+        old, new = before.tasks.get(task_id), after.tasks.get(task_id)
+        if old and new and new.node_id and new.status.state is TaskState.RUNNING:
+            for address in old.addresses:
+                if address and address not in new.addresses:
+                    lost.setdefault(new.node_id, []).append(address)
+    return lost
+
+
+def _list_used(state: State) -> set[str]:
+    return {address for task in state.tasks.values() for address in task.addresses if address}

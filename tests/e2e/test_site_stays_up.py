@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 import random
 import re
+import signal
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 
 import pytest
@@ -125,6 +126,21 @@ def check_stopped_daemon(site, number):
     return line
 
 
+def check_engine_restart(site, number):
+    """As in an upgrade of Docker. The database's network ends first, and its clients must get an error all the same."""
+    is_writer, began_s = site.find_node("db") == number, time.time()
+    # Like a database that takes its time to shut down.
+    for pid in site.cluster.node(number).host.pids("postgres"):
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGSTOP)
+    with site_faults.stop_engine(site, number):
+        pass
+    site.wait_repaired()
+    if is_writer:
+        wait_until(lambda: site.read("woken", but=number) >= int(began_s), 30, "an error in the API", errors=NOT_YET)
+    return f"all was well after {time.time() - began_s:.0f} s"
+
+
 def check_full_node(site, _):
     """The copy is on a node without room for the database, so the volume moves on."""
     writer = site.find_node("db")
@@ -179,6 +195,7 @@ CASES = {
     "stop": check_stopped_daemon,
     "disk": partial(check_outage, fault=site_faults.break_disk, alert="pool-failed"),
     "engine": partial(check_outage, fault=site_faults.stop_engine),
+    "engine restart": check_engine_restart,
     "full node": check_full_node,
     "all power": check_power_cut_of_all,
     "no majority": check_override,

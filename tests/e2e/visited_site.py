@@ -211,11 +211,13 @@ class VisitedSite:
         wait_until(is_protected, WAIT_S, self.describe, poll_s=0.5, errors=NOT_YET)
         self.wait_commit(time.time())
 
-    def read(self, name: str) -> float:
-        """Return the least value of a file among the API's replicas on the nodes that are not away."""
+    def read(self, name: str, *, but: int = 0) -> float:
+        """Return the least value of a file among the API's replicas on the nodes that are neither away nor `but`."""
         running = (each for each in self.list_containers() if (each["app"], each["status"]) == ("api", "running"))
         numbers = {self.cluster.number_of(each["node_id"]): each["ip_address"] or "" for each in running}
-        values = (self._fetch_on(n, address, name) for n, address in numbers.items() if n not in self.hosts.away)
+        values = (
+            self._fetch_on(n, address, name) for n, address in numbers.items() if n not in (*self.hosts.away, but)
+        )
         return min(values, default=0.0)
 
     def _fetch_on(self, number: int, address: str, name: str) -> float:

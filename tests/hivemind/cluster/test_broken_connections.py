@@ -1,4 +1,4 @@
-"""The resets of connections to a writer that a copy replaces, whenever the daemon starts."""
+"""The resets of connections to a writer that a copy replaces, and to replicas that lose their network."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.node import NodeStatus
+from consensus.model.task import TaskState
 from hivemind.cluster.broken_connections import BrokenConnections
+from runtime.tasks.status import interrupted
 from tests.consensus.making import running, spec
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
 
@@ -107,3 +109,23 @@ async def test_a_failover_that_was_cancelled_while_the_daemon_was_down_resets_no
     caught_up.set()
     await trio.sleep(30)
     assert daemon.reset == set()
+
+
+@pytest.mark.parametrize(
+    ("change", "reset"),
+    [
+        (interrupted, {OLD, OLD6}),
+        (lambda status: replace(status, ip_address="10.0.1.3"), {OLD}),
+        (lambda status: replace(status, message="something else"), set()),
+        (lambda status: replace(status, state=TaskState.STOPPING), set()),
+    ],
+    ids=["its engine stops", "another address", "the same address", "an orderly stop"],
+)
+async def test_clients_are_reset_when_a_running_replica_loses_its_address(autojump_clock, nursery, change, reset):
+    cluster = make_serving()
+    daemon = Daemon(nursery, cluster)
+    await trio.sleep(30)
+    (task,) = cluster.tasks("db")
+    cluster.report(change(task.status), task.id)
+    await trio.sleep(30)
+    assert daemon.reset == reset
