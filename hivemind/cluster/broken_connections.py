@@ -12,6 +12,7 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volume_groups import list_writer_addresses
@@ -25,6 +26,7 @@ log = structlog.get_logger()
 
 _PAUSES_S = (0.0, 1.0, 2.0, 4.0, 8.0)
 """Before each attempt. Packets get lost, and clients connect to an old address until all rules have changed."""
+_PAUSES_AT_START_S = (0.0, 4.0)
 _LOOK_S = 0.2
 
 Reset = Callable[[Collection[Subnet], Collection[str]], Awaitable[int]]
@@ -49,9 +51,15 @@ class BrokenConnections:
     """`caught_up` returns once the replica has had the state of a leader."""
 
     def __init__(
-        self, fsm: StateMachine, machines: LostMachines, reset: Reset, caught_up: Callable[[], Awaitable[None]]
+        self,
+        fsm: StateMachine,
+        node_id: str,
+        machines: LostMachines,
+        reset: Reset,
+        caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._fsm = fsm
+        self._node_id = node_id
         self._machines = machines
         self._reset = reset
         self._caught_up = caught_up
@@ -109,6 +117,7 @@ class BrokenConnections:
         """An engine that stops may end the holder of a network before the replica has closed its sockets."""
         await self._caught_up()
         before = self._fsm.state
+        nursery.start_soon(self._reset_missed)
         while True:
             await self._fsm.wait_for_change(tasks=before.tasks)
             await trio.sleep(_LOOK_S)
@@ -116,6 +125,20 @@ class BrokenConnections:
             for node_id, addresses in _map_lost_addresses(before, after).items():
                 nursery.start_soon(self._reset_addresses, node_id, addresses)
             before = after
+
+    async def _reset_missed(self) -> None:
+        """Reset the connections to the replicas that other nodes have lost while this daemon was down."""
+        for pause_s in _PAUSES_AT_START_S:
+            await trio.sleep(pause_s)
+            state = self._fsm.state
+            # Only a ready node has told the cluster of all its replicas.
+            ready = [node for node in state.nodes.values() if node.status is NodeStatus.READY]
+            subnets = [
+                each for node in ready if node.id != self._node_id for each in (node.subnet, node.subnet6) if each
+            ]
+            # The first two addresses of a subnet are its node's.
+            own_addresses = {str(ipaddress.ip_network(subnet)[place]) for subnet in subnets for place in (0, 1)}
+            await self._try_reset("any", subnets, _list_used(state) | own_addresses)
 
     async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
         for pause_s in _PAUSES_S:

@@ -64,7 +64,7 @@ class NetworkParts:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
         self._machines = machines = LostMachines(fsm, node_id, ping, silent)
-        self._broken_connections = BrokenConnections(fsm, machines, reset_connections, caught_up)
+        self._broken_connections = BrokenConnections(fsm, node_id, machines, reset_connections, caught_up)
         self.traffic = traffic = TrafficReplica(
             fsm,
             node_id,

@@ -97,7 +97,7 @@ def check_power_cut(site, number):
             wait_until(lambda: all(outside), 30, lambda: f"errors of the clients that wait outside: {outside}")
             errors_s = [ended[0] for ended in outside]
             if is_writer:
-                wait_until(lambda: site.read("woken") >= int(cut_s), 30, "an error in the API", errors=NOT_YET)
+                site.wait_woken(cut_s)
                 errors_s.append(site.read("woken"))
     waited = ", ".join(f"{each - lost_s:.1f}" for each in errors_s) or "none"
     return f"commits again after {gap_s:.1f} s; errors of waiting clients, in seconds after the loss: {waited}"
@@ -122,22 +122,29 @@ def check_stopped_daemon(site, number):
     line = check_outage(site, number, site_faults.stop_daemon)
     if is_writer:
         site.wait_repaired()
-        wait_until(lambda: site.read("woken") >= int(began_s), 30, "an error in the API", errors=NOT_YET)
+        site.wait_woken(began_s)
     return line
 
 
-def check_engine_restart(site, number):
-    """As in an upgrade of Docker. The database's network ends first, and its clients must get an error all the same."""
+def check_engine_restart(site, number, *, is_missed=False):
+    """As in an upgrade of Docker. The database's network ends first, and its clients must get an error all the same.
+
+    `is_missed`: another node's daemon is down meanwhile.
+    """
     is_writer, began_s = site.find_node("db") == number, time.time()
     # Like a database that takes its time to shut down.
     for pid in site.cluster.node(number).host.pids("postgres"):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGSTOP)
-    with site_faults.stop_engine(site, number):
-        pass
+    with ExitStack() as stack:
+        if is_missed:
+            stack.enter_context(site_faults.stop_daemon(site, number % 3 + 1))
+        with site_faults.stop_engine(site, number):
+            pass
+        site.wait_commit(time.time())
     site.wait_repaired()
     if is_writer:
-        wait_until(lambda: site.read("woken", but=number) >= int(began_s), 30, "an error in the API", errors=NOT_YET)
+        site.wait_woken(began_s, but=number)
     return f"all was well after {time.time() - began_s:.0f} s"
 
 
@@ -196,6 +203,7 @@ CASES = {
     "disk": partial(check_outage, fault=site_faults.break_disk, alert="pool-failed"),
     "engine": partial(check_outage, fault=site_faults.stop_engine),
     "engine restart": check_engine_restart,
+    "missed engine restart": partial(check_engine_restart, is_missed=True),
     "full node": check_full_node,
     "all power": check_power_cut_of_all,
     "no majority": check_override,

@@ -196,6 +196,21 @@ class VisitedSite:
         states = [(each["id"], each["node_id"], each["status"], each["message"]) for each in self.list_containers()]
         return f"the site, with the containers {states} and the copies {self.read_replication()}"
 
+    def describe_clients(self) -> str:
+        """Return the API's files and connections on each node, and what its kernel knows of them."""
+        lines = []
+        for each in self.list_containers():
+            if each["app"] == "api":
+                host = self.cluster.node(self.cluster.number_of(each["node_id"])).host
+                script = "date +%s; grep . /tmp/www/*; grep :1538 /proc/net/tcp"
+                lines += [each["node_id"], host.docker("exec", each["engine_id"], "sh", "-c", script, check=False)]
+                lines += [host.exec("grep", "dport=5432", "/proc/net/nf_conntrack", check=False)]
+        return "\n".join(lines)
+
+    def wait_woken(self, since_s: float, *, but: int = 0) -> None:
+        """Wait until the API's clients that only wait have had an error since that Unix time."""
+        wait_until(lambda: self.read("woken", but=but) >= int(since_s), 30, self.describe_clients, errors=NOT_YET)
+
     def wait_protected(self) -> None:
         """Wait until each service has one running container, the database has its copy, and visitors are served."""
 
@@ -235,7 +250,13 @@ class VisitedSite:
         def has_committed() -> bool:
             return float(fetch(self.hosts.address4, 80, "/committed", 1)) > after_s < self.read("committed")
 
-        wait_until(has_committed, WAIT_S, self.describe, poll_s=0.2, errors=(OSError, *NOT_YET))
+        wait_until(
+            has_committed,
+            WAIT_S,
+            lambda: f"{self.describe()}\n{self.describe_clients()}",
+            poll_s=0.2,
+            errors=(OSError, *NOT_YET),
+        )
         return time.time() - after_s
 
     @contextmanager

@@ -24,23 +24,28 @@ Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 TABLE = "hivemind_resets"
 _REJECT_S = 60
 """For a client whose connection is still being opened, and that repeats its first packet at growing intervals."""
+_MOST_DOUBTED = 10_000
 _TICKLE_MARK = 0x686D7273
 
 
 async def reset_connections(backends: Collection[Subnet], spared: Collection[str] = ()) -> int:
     """Reset the connections that this machine passes on or makes to `backends`, and return their number.
 
-    Those to the addresses `spared` stay. Raises NftError and OSError.
+    Connections to the addresses `spared` only get a tickle, and are not counted. They go on if the server at the
+    address knows them, and otherwise it resets them. Raises NftError and OSError.
     """
-    flows = await trio.to_thread.run_sync(_find_flows, backends, spared)
+    found = await trio.to_thread.run_sync(_find_flows, backends)
+    flows = [flow for flow in found if flow.backend[0] not in spared]
+    doubted = [flow for flow in found if flow.backend[0] in spared and flow.is_answered][:_MOST_DOUBTED]
     # The entry of an attempt outlasts it by two minutes, and would lead the next connection from its port astray, too.
     # Without it, the attempt's next packet gets a backend that serves.
     attempts = {flow for flow in flows if not flow.is_answered and flow.backend != flow.server}
     if attempts:
         await trio.to_thread.run_sync(delete_tcp_flows, attempts)
-    if broken := [flow for flow in flows if flow not in attempts]:
+    broken = [flow for flow in flows if flow not in attempts]
+    if broken or doubted:
         await Nft().run_script(_render_rejection(broken))
-        await trio.to_thread.run_sync(tickle, [(flow.client, flow.server) for flow in broken])
+        await trio.to_thread.run_sync(tickle, [(flow.client, flow.server) for flow in (*broken, *doubted)])
     return len(flows)
 
 
@@ -60,14 +65,14 @@ def tickle(connections: Iterable[tuple[Endpoint, Endpoint]]) -> None:
                 raw.sendto(encode_ack(server, client, secrets.randbits(32)), (client[0], 0))
 
 
-def _find_flows(backends: Collection[Subnet], spared: Collection[str]) -> list[TcpFlow]:
+def _find_flows(backends: Collection[Subnet]) -> list[TcpFlow]:
     flows = []
     for version in {subnet.version for subnet in backends}:
         subnets = [subnet for subnet in backends if subnet.version == version]
         prefixes = {subnet.network_address.packed[: subnet.prefixlen // 8] for subnet in subnets}
         for flow in list_tcp_flows(version == 6, mentioning=prefixes):
             address = ipaddress.ip_address(flow.backend[0])
-            if flow.backend[0] not in spared and any(address in subnet for subnet in subnets):
+            if any(address in subnet for subnet in subnets):
                 flows.append(flow)
     return flows
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_address
+
 import pytest
 import trio
 from msgspec.structs import replace
@@ -25,14 +27,15 @@ class NoMachineOff:
 
 
 class Daemon:
-    """`reset` has the addresses whose connections it has ended."""
+    """`reset` has those of the database's addresses and of `also` whose connections it has ended. It is n3's."""
 
-    def __init__(self, nursery, cluster, caught_up=trio.lowlevel.checkpoint):
-        self.reset = set()
-        nursery.start_soon(BrokenConnections(cluster.fsm, NoMachineOff(), self._note, caught_up).run)
+    def __init__(self, nursery, cluster, caught_up=trio.lowlevel.checkpoint, also=()):
+        self.reset, self._also = set(), also
+        nursery.start_soon(BrokenConnections(cluster.fsm, "n3", NoMachineOff(), self._note, caught_up).run)
 
     async def _note(self, subnets, spared):
-        self.reset |= {str(each.network_address) for each in subnets} - set(spared)
+        known = (OLD, OLD6, *self._also)
+        self.reset |= {each for each in known if any(ip_address(each) in one for one in subnets)} - set(spared)
         return 1
 
 
@@ -127,5 +130,21 @@ async def test_clients_are_reset_when_a_running_replica_loses_its_address(autoju
     await trio.sleep(30)
     (task,) = cluster.tasks("db")
     cluster.report(change(task.status), task.id)
+    await trio.sleep(30)
+    assert daemon.reset == reset
+
+
+@pytest.mark.parametrize(("status", "reset"), [(NodeStatus.READY, {"10.0.1.9"}), (NodeStatus.RESTARTING, set())])
+async def test_a_starting_daemon_resets_clients_of_addresses_that_no_replica_has(
+    autojump_clock, nursery, status, reset
+):
+    """Not those of its own node, or of one without a daemon: the cluster may not know all replicas there."""
+    cluster = make_serving()
+    cluster.set_status("n1", status)
+    nodes = cluster.state.nodes
+    for number in (1, 3):
+        nodes = nodes.set(f"n{number}", replace(nodes[f"n{number}"], subnet=f"10.0.{number}.0/24"))
+    cluster.fsm.state = replace(cluster.state, nodes=nodes)
+    daemon = Daemon(nursery, cluster, also=("10.0.1.0", "10.0.1.1", "10.0.1.9", "10.0.3.9"))
     await trio.sleep(30)
     assert daemon.reset == reset

@@ -207,7 +207,7 @@ async def test_connections_to_a_silent_machine_are_reset_without_a_leader(autoju
     silent = SilentNodes(feed.fsm, lambda: gossip.members, gossip.changed, restart_grace_s=60)
     machines = LostMachines(feed.fsm, "a", ping, silent)
     nursery.start_soon(machines.run)
-    nursery.start_soon(BrokenConnections(feed.fsm, machines, note_reset, trio.lowlevel.checkpoint).run)
+    nursery.start_soon(BrokenConnections(feed.fsm, "a", machines, note_reset, trio.sleep_forever).run)
     await gossip.tell(MemberState.DEAD)
     await trio.sleep(30)
     assert reset == set(), "only its daemon is away"

@@ -137,3 +137,20 @@ def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None
         assert trio.run(reset_connections, [ipaddress.ip_network(lost)]) == 1
         assert select.select([], [client], [], 60)[1]
         assert client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0
+
+
+def test_a_connection_to_a_spared_address_goes_on(own_network: None) -> None:
+    address = _BACKENDS[0]
+    for words in ("link set lo up", "route add 10.244.0.0/15 dev lo", f"address add {address}/32 dev lo"):
+        subprocess.run(["ip", *words.split()], check=True)
+    feed = overlay_cluster()
+    serve(feed, "dns", {address: "n2"}, port=_PORT)
+    _apply(feed, Compiler("n1"))
+    with socket.create_server((address, _PORT)) as server, socket.create_connection((address, _PORT), 60) as client:
+        accepted, _ = server.accept()
+        with accepted:
+            subnets = [ipaddress.ip_network(address)]
+            assert trio.run(reset_connections, subnets, [address]) == 0
+            accepted.sendall(b"!")
+            assert client.recv(1) == b"!"
+            assert trio.run(reset_connections, subnets) == 1
