@@ -82,7 +82,7 @@ class BrokenConnections:
             node = self._fsm.state.nodes.get(node_id)
             if node is None or node_id not in self._machines.off:
                 return
-            await self._try_reset(node_id, [node.subnet, node.subnet6], ())
+            await _try_reset(self._reset, node_id, [node.subnet, node.subnet6], ())
 
     async def _follow_writers(self, nursery: trio.Nursery) -> None:
         """Also acts on the last failover of each group, because it may have happened while this daemon was down."""
@@ -111,7 +111,9 @@ class BrokenConnections:
             state = self._fsm.state
             if not any(cut_off in self._list_cut_off(group) for group in state.volume_groups.values()):
                 return
-            await self._try_reset(cut_off.node_id, cut_off.addresses, _list_used(state) if cut_off.is_replaced else ())
+            await _try_reset(
+                self._reset, cut_off.node_id, cut_off.addresses, _list_used(state) if cut_off.is_replaced else ()
+            )
 
     async def _follow_addresses(self, nursery: trio.Nursery) -> None:
         """An engine that stops may end the holder of a network before the replica has closed its sockets."""
@@ -138,21 +140,29 @@ class BrokenConnections:
             ]
             # The first two addresses of a subnet are its node's.
             own_addresses = {str(ipaddress.ip_network(subnet)[place]) for subnet in subnets for place in (0, 1)}
-            await self._try_reset("any", subnets, _list_used(state) | own_addresses)
+            await _try_reset(self._reset, "any", subnets, _list_used(state) | own_addresses)
 
     async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
-            await self._try_reset(node_id, addresses, _list_used(self._fsm.state))
+            await _try_reset(self._reset, node_id, addresses, _list_used(self._fsm.state))
 
-    async def _try_reset(self, node_id: str, subnets: Collection[str | None], spared: Collection[str]) -> None:
-        try:
-            count = await self._reset([ipaddress.ip_network(each) for each in subnets if each], spared)
-        except (NftError, OSError) as error:
-            log.warning("connections_not_reset", node=node_id, reason=str(error))
-        else:
-            if count:
-                log.info("connections_reset", node=node_id, count=count)
+
+async def reset_replaced_writers(state: State, node_id: str, reset: Reset) -> None:
+    """Reset the connections to the writers that failovers have left behind on a node, once."""
+    groups = (group for group in state.volume_groups.values() if group.promotion and group.promotion.former == node_id)
+    if addresses := [address for group in groups for address in group.former_addresses]:
+        await _try_reset(reset, node_id, addresses, _list_used(state))
+
+
+async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None], spared: Collection[str]) -> None:
+    try:
+        count = await reset([ipaddress.ip_network(each) for each in subnets if each], spared)
+    except (NftError, OSError) as error:
+        log.warning("connections_not_reset", node=node_id, reason=str(error))
+    else:
+        if count:
+            log.info("connections_reset", node=node_id, count=count)
 
 
 def _map_lost_addresses(before: State, after: State) -> dict[str, list[str]]:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from hivemind.cluster.broken_connections import reset_replaced_writers
 from hivemind.node.core import NodeCore
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.holder import has_program
+from runtime.network.nft.resets import reset_connections
 from runtime.volumes.fence.grants import Grants
 from runtime.volumes.fence.keeper import FenceKeeper
 from runtime.volumes.fence.kernel import LinuxKernel
@@ -38,6 +40,7 @@ def make_fence_keeper(
             override=OverrideFile(core.config.data_dir),
         ),
         caught_up=caught_up,
+        reset_clients=lambda: reset_replaced_writers(core.fsm.state, core.node_id, reset_connections),
         obstacle=_find_obstacle(core),
     )
 

@@ -281,6 +281,8 @@ class TaskDriver:
             return turn
         if isinstance(turn, Start) and not await self._await_volumes(lifecycle, operation.number):
             return None
+        if isinstance(turn, Stop | Remove):
+            await self._operations.fences.before_stop(lifecycle.task_id)
         return await self._operations.perform(turn, lambda progress: self._feed(lifecycle, progress))
 
     async def _run_pre_stop(self, task_id: str, stop: Stop, action: Action) -> Stop:

@@ -21,6 +21,9 @@ class Fences:
         """Return the context in which a container is started. Entering it raises NetworkNotReady and EngineError."""
         return nullcontext()
 
+    async def before_stop(self, task_id: str) -> None:
+        """Return when the container may be stopped or removed."""
+
     def was_closed(self, task_id: str, since_s: float) -> bool:
         """Whether the replica's fence may have dropped packets since a time of trio's clock."""
         return False

@@ -59,6 +59,7 @@ class FenceKeeper(Fences):
 
     Args:
         caught_up: returns once the replica has caught up with a leader since the daemon's start.
+        reset_clients: ends this machine's connections to its writers that copies have replaced.
         obstacle: why this node's engine allows no fences; "" if it does.
     """
 
@@ -73,6 +74,7 @@ class FenceKeeper(Fences):
         kernel: Kernel,
         grants: Grants,
         caught_up: Callable[[], Awaitable[None]],
+        reset_clients: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
         obstacle: str = "",
     ) -> None:
         self._node_id = node_id
@@ -83,6 +85,7 @@ class FenceKeeper(Fences):
         self._kernel = kernel
         self._grants = grants
         self._caught_up = caught_up
+        self._reset_clients = reset_clients
         self._obstacle = obstacle
         self._check_at_s = float("inf") if obstacle else float("-inf")
         self._searches = 0 if obstacle else _SEARCHES
@@ -321,7 +324,13 @@ class FenceKeeper(Fences):
                 self._proposer, ReportFence(group=group.id, epoch=group.epoch, extended_at=group.extended_at)
             )
 
-    # -- starts
+    # -- starts and stops
+
+    async def before_stop(self, task_id: str) -> None:
+        # A failover takes the writer's tasks out of the state. When a container ends, Docker deletes the entries of
+        # connection tracking for its address, and nobody would find the clients that its fence has left waiting.
+        if labels.replica_of(task_id) not in self._fsm.state.tasks:
+            await self._reset_clients()
 
     def needs_holder(self, spec: AppSpec) -> bool:
         is_expected = any(expects_fence(self._fsm.state, mount.name) for mount in spec.all_volumes)

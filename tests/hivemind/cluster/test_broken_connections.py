@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
-from hivemind.cluster.broken_connections import BrokenConnections
+from hivemind.cluster.broken_connections import BrokenConnections, reset_replaced_writers
 from runtime.tasks.status import interrupted
 from tests.consensus.making import running, spec
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
@@ -148,3 +148,17 @@ async def test_a_starting_daemon_resets_clients_of_addresses_that_no_replica_has
     daemon = Daemon(nursery, cluster, also=("10.0.1.0", "10.0.1.1", "10.0.1.9", "10.0.3.9"))
     await trio.sleep(30)
     assert daemon.reset == reset
+
+
+@pytest.mark.parametrize(("node_id", "reset"), [("n1", {OLD, OLD6}), ("n2", set())])
+async def test_a_node_resets_the_clients_of_its_own_replaced_writers(node_id, reset):
+    cluster, found = make_serving(), set()
+    cluster.lose_writer()
+    promote(cluster)
+
+    async def note(subnets, spared):
+        found.update(str(each.network_address) for each in subnets)
+        return 0
+
+    await reset_replaced_writers(cluster.state, node_id, note)
+    assert found == reset

@@ -160,12 +160,12 @@ class Machine:
         return VolumeState(name=copy.engine_name, driver="local", labels={}, path="/none", created_at_s=0.0)
 
     @asynccontextmanager
-    async def daemon(self, fsm=None, obstacle=""):
+    async def daemon(self, fsm=None, obstacle="", **more):
         """Runs a daemon, and kills it at the end. `fsm`: its replica, if that is not the cluster's state."""
         common = {"node_id": NODE, "cluster_id": "c", "fsm": fsm or self.cluster.fsm, "engine": self.engine}
         common |= {"proposer": self, "caught_up": self._caught_up}
         grants = Grants(common["node_id"], ask_leader=self._ask, ask_mirror=_refuse, measure_lags=dict)
-        keeper = FenceKeeper(**common, kernel=self.kernel, grants=grants, obstacle=obstacle)
+        keeper = FenceKeeper(**common, kernel=self.kernel, grants=grants, obstacle=obstacle, **more)
         agent = Agent(**common, fences=keeper, now_s=trio.current_time)
         agent.volumes.engine_volume = self._find_volume
         agent._clean_volumes = trio.sleep_forever

@@ -223,6 +223,30 @@ async def test_the_old_writer_stays_fenced_whatever_its_next_daemon_knows(replic
         assert machine.list_running()
 
 
+async def test_the_clients_of_a_replaced_writer_are_reset_while_its_containers_still_run(autojump_clock):
+    """Afterwards the engine has deleted the entries by which they are found."""
+    machine, running_at_resets = make_machine(), []
+    cluster = machine.cluster
+
+    async def reset_clients():
+        await trio.sleep(5)
+        running_at_resets.append(len(machine.list_running()))
+
+    async with machine.daemon(reset_clients=reset_clients):
+        await trio.sleep(5)
+        count = len(machine.list_running())
+    assert count
+    assert not running_at_resets
+    await trio.sleep(LEASE_S)
+    cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, cluster.group.mirror_ids[0]))
+    cluster.lose_writer()
+    cluster.finish(cluster.choose(**{cluster.group.mirror_ids[0]: 12.0}))
+    async with machine.daemon(reset_clients=reset_clients):
+        await trio.sleep(60)
+    assert running_at_resets[0] == count
+    assert not machine.list_running()
+
+
 @pytest.mark.parametrize("policy", [{"copies": 1}, {"failover": "manual"}])
 async def test_a_fence_that_was_turned_off_in_the_absence_of_its_daemon_is_lifted(policy, autojump_clock):
     machine = make_machine()
