@@ -492,13 +492,12 @@ class TaskLifecycle:
     def _drained(self, now_s: float) -> bool:
         """Return whether the drain timeout is over since the task left its service's endpoints.
 
-        Until then the container runs on, so that requests in flight can complete. A task that serves no requests, or
-        that is unknown to the cluster, has nothing to drain.
+        Until then the container runs on, so that requests in flight can complete. That also holds for a task that the
+        cluster has given up while this daemon hung: this node's proxy and rules have gone on sending it requests.
         """
         # Some services may send requests although the check of another one fails.
         serves = self.status.serves or (self.status.health.serves and isinstance(self.status.service_health, dict))
-        drains = serves and self._task is not None
-        drain_s = self._spec.drain_timeout_s if drains and self._spec is not None else 0
+        drain_s = self._spec.drain_timeout_s if serves and self._spec is not None else 0
         until_s = self._pauses.drains_until_s(now_s, drain_s)
         if now_s < until_s:
             self._effects.append(RetryAt(until_s))

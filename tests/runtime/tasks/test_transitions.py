@@ -329,11 +329,15 @@ def test_a_retired_task_is_stopped_removed_and_reported() -> None:
     assert bench.effects == [Forget()]
 
 
-def test_a_serving_task_with_ports_drains_before_it_is_stopped() -> None:
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_serving_task_with_ports_drains_before_it_is_stopped(is_forgotten: bool) -> None:
     bench = Bench(AppSpec(name="web", image="busybox:local", drain_timeout="5s"))
     bench.running()
-    bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
-    bench.desire()
+    if is_forgotten:
+        bench.give(Unassigned())
+    else:
+        bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
+        bench.desire()
     bench.none(Stop)
     assert bench.only(RetryAt).at_s == bench.now_s + 5
     bench.now_s += 4.9
