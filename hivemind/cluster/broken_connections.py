@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Awaitable, Callable, Collection, Iterator
+from functools import partial
 
 import structlog
 import trio
@@ -29,7 +30,8 @@ _PAUSES_S = (0.0, 1.0, 2.0, 4.0, 8.0)
 _PAUSES_AT_START_S = (0.0, 4.0)
 _LOOK_S = 0.2
 
-Reset = Callable[[Collection[Subnet], Collection[str]], Awaitable[int]]
+Spared = Callable[[], Collection[str]]
+Reset = Callable[[Collection[Subnet], Spared], Awaitable[int]]
 """As `resets.reset_connections`."""
 
 
@@ -82,7 +84,7 @@ class BrokenConnections:
             node = self._fsm.state.nodes.get(node_id)
             if node is None or node_id not in self._machines.off:
                 return
-            await _try_reset(self._reset, node_id, [node.subnet, node.subnet6], ())
+            await _try_reset(self._reset, node_id, [node.subnet, node.subnet6], tuple)
 
     async def _follow_writers(self, nursery: trio.Nursery) -> None:
         """Also acts on the last failover of each group, because it may have happened while this daemon was down."""
@@ -111,9 +113,8 @@ class BrokenConnections:
             state = self._fsm.state
             if not any(cut_off in self._list_cut_off(group) for group in state.volume_groups.values()):
                 return
-            await _try_reset(
-                self._reset, cut_off.node_id, cut_off.addresses, _list_used(state) if cut_off.is_replaced else ()
-            )
+            spared = partial(_list_used, self._fsm) if cut_off.is_replaced else tuple
+            await _try_reset(self._reset, cut_off.node_id, cut_off.addresses, spared)
 
     async def _follow_addresses(self, nursery: trio.Nursery) -> None:
         """An engine that stops may end the holder of a network before the replica has closed its sockets."""
@@ -132,6 +133,8 @@ class BrokenConnections:
         """Reset the connections to the replicas that other nodes have lost while this daemon was down."""
         for pause_s in _PAUSES_AT_START_S:
             await trio.sleep(pause_s)
+            # The daemon may have hung meanwhile, and not know of new replicas.
+            await self._caught_up()
             state = self._fsm.state
             # Only a ready node has told the cluster of all its replicas.
             ready = [node for node in state.nodes.values() if node.status is NodeStatus.READY]
@@ -140,22 +143,22 @@ class BrokenConnections:
             ]
             # The first two addresses of a subnet are its node's.
             own_addresses = {str(ipaddress.ip_network(subnet)[place]) for subnet in subnets for place in (0, 1)}
-            await _try_reset(self._reset, "any", subnets, _list_used(state) | own_addresses)
+            await _try_reset(self._reset, "any", subnets, partial(_list_used, self._fsm, own_addresses))
 
     async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
-            await _try_reset(self._reset, node_id, addresses, _list_used(self._fsm.state))
+            await _try_reset(self._reset, node_id, addresses, partial(_list_used, self._fsm))
 
 
-async def reset_replaced_writers(state: State, node_id: str, reset: Reset) -> None:
+async def reset_replaced_writers(fsm: StateMachine, node_id: str, reset: Reset) -> None:
     """Reset the connections to the writers that failovers have left behind on a node, once."""
-    groups = (group for group in state.volume_groups.values() if group.promotion and group.promotion.former == node_id)
+    groups = (each for each in fsm.state.volume_groups.values() if each.promotion and each.promotion.former == node_id)
     if addresses := [address for group in groups for address in group.former_addresses]:
-        await _try_reset(reset, node_id, addresses, _list_used(state))
+        await _try_reset(reset, node_id, addresses, partial(_list_used, fsm))
 
 
-async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None], spared: Collection[str]) -> None:
+async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None], spared: Spared) -> None:
     try:
         count = await reset([ipaddress.ip_network(each) for each in subnets if each], spared)
     except (NftError, OSError) as error:
@@ -177,5 +180,6 @@ def _map_lost_addresses(before: State, after: State) -> dict[str, list[str]]:
     return lost
 
 
-def _list_used(state: State) -> set[str]:
-    return {address for task in state.tasks.values() for address in task.addresses if address}
+def _list_used(fsm: StateMachine, others: Collection[str] = ()) -> set[str]:
+    """Return the addresses that replicas have now, and `others`."""
+    return {address for task in fsm.state.tasks.values() for address in task.addresses if address} | set(others)

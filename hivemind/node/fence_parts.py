@@ -40,7 +40,7 @@ def make_fence_keeper(
             override=OverrideFile(core.config.data_dir),
         ),
         caught_up=caught_up,
-        reset_clients=lambda: reset_replaced_writers(core.fsm.state, core.node_id, reset_connections),
+        reset_clients=lambda: reset_replaced_writers(core.fsm, core.node_id, reset_connections),
         obstacle=_find_obstacle(core),
     )
 

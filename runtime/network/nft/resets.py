@@ -10,7 +10,7 @@ from __future__ import annotations
 import ipaddress
 import secrets
 import socket
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 import trio
@@ -28,13 +28,15 @@ _MOST_DOUBTED = 10_000
 _TICKLE_MARK = 0x686D7273
 
 
-async def reset_connections(backends: Collection[Subnet], spared: Collection[str] = ()) -> int:
+async def reset_connections(backends: Collection[Subnet], list_spared: Callable[[], Collection[str]] = tuple) -> int:
     """Reset the connections that this machine passes on or makes to `backends`, and return their number.
 
-    Connections to the addresses `spared` only get a tickle, and are not counted. They go on if the server at the
-    address knows them, and otherwise it resets them. Raises NftError and OSError.
+    Connections to the addresses of `list_spared` only get a tickle, and are not counted. They go on if the server at
+    the address knows them, and otherwise it resets them. Raises NftError and OSError.
     """
     found = await trio.to_thread.run_sync(_find_flows, backends)
+    # Only now, so that it has the replicas that have started, and got a connection, in the meantime.
+    spared = list_spared()
     flows = [flow for flow in found if flow.backend[0] not in spared]
     doubted = [flow for flow in found if flow.backend[0] in spared and flow.is_answered][:_MOST_DOUBTED]
     # The entry of an attempt outlasts it by two minutes, and would lead the next connection from its port astray, too.

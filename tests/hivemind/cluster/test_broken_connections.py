@@ -35,7 +35,7 @@ class Daemon:
 
     async def _note(self, subnets, spared):
         known = (OLD, OLD6, *self._also)
-        self.reset |= {each for each in known if any(ip_address(each) in one for one in subnets)} - set(spared)
+        self.reset |= {each for each in known if any(ip_address(each) in one for one in subnets)} - set(spared())
         return 1
 
 
@@ -160,5 +160,5 @@ async def test_a_node_resets_the_clients_of_its_own_replaced_writers(node_id, re
         found.update(str(each.network_address) for each in subnets)
         return 0
 
-    await reset_replaced_writers(cluster.state, node_id, note)
+    await reset_replaced_writers(cluster.fsm, node_id, note)
     assert found == reset

@@ -150,7 +150,7 @@ def test_a_connection_to_a_spared_address_goes_on(own_network: None) -> None:
         accepted, _ = server.accept()
         with accepted:
             subnets = [ipaddress.ip_network(address)]
-            assert trio.run(reset_connections, subnets, [address]) == 0
+            assert trio.run(reset_connections, subnets, lambda: [address]) == 0
             accepted.sendall(b"!")
             assert client.recv(1) == b"!"
             assert trio.run(reset_connections, subnets) == 1
