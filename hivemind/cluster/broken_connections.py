@@ -14,7 +14,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.node import NodeStatus
-from consensus.model.task import TaskState
+from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volume_groups import list_writer_addresses
 from consensus.replica.state_machine import StateMachine
@@ -125,7 +125,7 @@ class BrokenConnections:
             await self._fsm.wait_for_change(tasks=before.tasks)
             await trio.sleep(_LOOK_S)
             after = self._fsm.state
-            for node_id, addresses in _map_lost_addresses(before, after).items():
+            for node_id, addresses in _map_interrupted(before, after).items():
                 nursery.start_soon(self._reset_addresses, node_id, addresses)
             before = after
 
@@ -168,16 +168,23 @@ async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None]
             log.info("connections_reset", node=node_id, count=count)
 
 
-def _map_lost_addresses(before: State, after: State) -> dict[str, list[str]]:
-    """Return by node the addresses that its replicas have lost in the midst of a run."""
-    lost: dict[str, list[str]] = {}
+def _map_interrupted(before: State, after: State) -> dict[str, list[str]]:
+    """Return by node the former addresses of the replicas that were stopped or started in the midst of a run.
+
+    A start counts, too: the end of a holder may go unseen, and the replica may get the same address again.
+    """
+
+    def describe_run(task: Task) -> object:
+        return task.addresses, task.status.ip_address, task.status.started_at_s
+
+    found: dict[str, list[str]] = {}
     for task_id in after.tasks.diff(before.tasks):
         old, new = before.tasks.get(task_id), after.tasks.get(task_id)
-        if old and new and new.node_id and new.status.state is TaskState.RUNNING:
-            for address in old.addresses:
-                if address and address not in new.addresses:
-                    lost.setdefault(new.node_id, []).append(address)
-    return lost
+        if not (old and new and new.node_id and old.status.state is new.status.state is TaskState.RUNNING):
+            continue
+        if describe_run(old) != describe_run(new) and (addresses := [each for each in old.addresses if each]):
+            found.setdefault(new.node_id, []).extend(addresses)
+    return found
 
 
 def _list_used(fsm: StateMachine, others: Collection[str] = ()) -> set[str]:

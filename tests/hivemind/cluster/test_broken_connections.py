@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.node import NodeStatus
-from consensus.model.task import TaskState
+from consensus.model.task import HOLDER, TaskState
 from hivemind.cluster.broken_connections import BrokenConnections, reset_replaced_writers
 from runtime.tasks.status import interrupted
 from tests.consensus.making import running, spec
@@ -30,12 +30,14 @@ class Daemon:
     """`reset` has those of the database's addresses and of `also` whose connections it has ended. It is n3's."""
 
     def __init__(self, nursery, cluster, caught_up=trio.lowlevel.checkpoint, also=()):
-        self.reset, self._also = set(), also
+        self.reset, self.tickled, self._also = set(), set(), also
         nursery.start_soon(BrokenConnections(cluster.fsm, "n3", NoMachineOff(), self._note, caught_up).run)
 
     async def _note(self, subnets, spared):
         known = (OLD, OLD6, *self._also)
-        self.reset |= {each for each in known if any(ip_address(each) in one for one in subnets)} - set(spared())
+        found = {each for each in known if any(ip_address(each) in one for one in subnets)}
+        self.reset |= found - set(spared())
+        self.tickled |= found & set(spared())
         return 1
 
 
@@ -162,3 +164,18 @@ async def test_a_node_resets_the_clients_of_its_own_replaced_writers(node_id, re
 
     await reset_replaced_writers(cluster.fsm, node_id, note)
     assert found == reset
+
+
+async def test_clients_are_tickled_when_a_replica_is_back_at_the_address_of_its_holder(autojump_clock, nursery):
+    cluster = make_serving()
+    (task,) = cluster.tasks("db")
+    cluster.accepted(
+        c.ReportTasks("n1", [c.TaskReport(task.id, interrupted(task.status), None, {HOLDER: task.status})])
+    )
+    assert cluster.tasks("db")[0].addresses == (OLD, OLD6)
+    daemon = Daemon(nursery, cluster)
+    await trio.sleep(30)
+    assert not daemon.tickled
+    cluster.report(task.status, task.id)
+    await trio.sleep(30)
+    assert (daemon.reset, daemon.tickled) == (set(), {OLD, OLD6})

@@ -10,6 +10,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -23,6 +24,7 @@ from runtime.network.nft.resets import reset_connections
 from runtime.network.nft.ruleset import replace_table
 from tests.consensus.making import Feed, running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
+from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.lab,
@@ -31,6 +33,7 @@ pytestmark = [
 
 _BACKENDS = ("10.244.0.2", "10.244.0.3")
 _NODE = "192.0.2.7"
+_TCP_REPAIR = 19
 _PORT, _PUBLISHED = 53, 5353
 
 
@@ -139,7 +142,7 @@ def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None
         assert client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0
 
 
-def test_a_connection_to_a_spared_address_goes_on(own_network: None) -> None:
+def test_a_connection_to_a_spared_address_goes_on_while_its_server_knows_it(own_network: None) -> None:
     address = _BACKENDS[0]
     for words in ("link set lo up", "route add 10.244.0.0/15 dev lo", f"address add {address}/32 dev lo"):
         subprocess.run(["ip", *words.split()], check=True)
@@ -149,8 +152,13 @@ def test_a_connection_to_a_spared_address_goes_on(own_network: None) -> None:
     with socket.create_server((address, _PORT)) as server, socket.create_connection((address, _PORT), 60) as client:
         accepted, _ = server.accept()
         with accepted:
-            subnets = [ipaddress.ip_network(address)]
-            assert trio.run(reset_connections, subnets, lambda: [address]) == 0
+            tickle_spared = partial(trio.run, reset_connections, [ipaddress.ip_network(address)], lambda: [address])
+            assert tickle_spared() == 0
             accepted.sendall(b"!")
             assert client.recv(1) == b"!"
-            assert trio.run(reset_connections, subnets) == 1
+            # In this mode, a socket is closed without a packet.
+            accepted.setsockopt(socket.IPPROTO_TCP, _TCP_REPAIR, 1)
+        # The kernel challenges a socket's wrong segments twice a second at most.
+        wait_until(lambda: not tickle_spared() and select.select([client], [], [], 0)[0], 30, "the reset")
+        with pytest.raises(ConnectionResetError):
+            client.recv(1)
