@@ -88,6 +88,7 @@ class Parts:
             unreported=lambda: self.containers.agent.unreported,
             members_changed=cluster.members.changed,
             ping_daemon=cluster.ping,
+            proxy_taken_over=lambda: self.proxy.driver.taken_over.wait(),
         )
         self.certificates = CertificateParts(core, keys.data_keys, keys.member_keys, secrets)
         self.images: ImageParts = ImageParts(

@@ -66,7 +66,7 @@ class ProxyParts:
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
         self.figures = self.driver.figures
         """Of the requests to apps."""
-        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy)
+        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy, self.driver.may_choose)
 
     def has_opened(self, port: int) -> bool:
         return port in self.driver.open_ports

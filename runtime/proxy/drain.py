@@ -23,6 +23,8 @@ FIND_BUSY = Service("proxy.busy", list[str], list[str], timeout_s=3.0)
 """Returns those of the given tasks that are answering a request of the node's proxy."""
 LONGEST_WAIT_S = 30.0
 """The bound while other replicas serve, unless the app's `stop_grace_period` is longer."""
+_FORGOTTEN_WAIT_S = 10.0
+"""The bound for a replica that the cluster has given up while this daemon was away."""
 _POLL_S = 0.25
 
 
@@ -49,14 +51,20 @@ class RequestDrain:
 
     Args:
         find_busy: does the work of `FIND_BUSY` on this node. Raises ProxyError.
+        may_choose: whether this node's proxy may still send new requests to a task.
     """
 
     def __init__(
-        self, nodes: Nodes, get_state: Callable[[], State], find_busy: Callable[[list[str]], Awaitable[list[str]]]
+        self,
+        nodes: Nodes,
+        get_state: Callable[[], State],
+        find_busy: Callable[[list[str]], Awaitable[list[str]]],
+        may_choose: Callable[[str], bool],
     ) -> None:
         self._nodes = nodes
         self._get_state = get_state
         self._find_busy = find_busy
+        self._may_choose = may_choose
         self._waiting: set[str] = set()
         self._asking = trio.Lock()
         self._asked_at_s = -math.inf
@@ -66,13 +74,16 @@ class RequestDrain:
 
     async def wait(self, task_id: str) -> None:
         """Return when no proxy has a request for the task any more, or after `choose_bound_s`."""
-        bound_s = choose_bound_s(self._get_state(), task_id)
+        # The proxy went on without the daemon, and learns of the replica's end no sooner than the agent.
+        is_missed = task_id not in self._get_state().tasks and self._may_choose(task_id)
+        bound_s = _FORGOTTEN_WAIT_S if is_missed else choose_bound_s(self._get_state(), task_id)
         if not bound_s:
             return
         self._waiting.add(task_id)
         try:
             with trio.move_on_after(bound_s) as bound:
-                while await self._is_busy(task_id):  # noqa: ASYNC110 - HAProxy tells nobody when a request ends
+                # HAProxy tells nobody when a request ends.
+                while (is_missed and self._may_choose(task_id)) or await self._is_busy(task_id):  # noqa: ASYNC110
                     await trio.sleep(_POLL_S)
         finally:
             self._waiting.discard(task_id)

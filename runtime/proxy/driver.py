@@ -176,6 +176,8 @@ class ProxyDriver:
         self._backoff = Backoff(first_s=1.0, last_s=30.0)
         self._updating = trio.Lock()
         self._is_removed = self._wants_reload = False
+        self.taken_over = trio.Event()
+        """Set once no proxy runs by an earlier daemon's configuration, or the attempt to replace it has failed."""
         self._waiting = trio.CancelScope()
         self._seen = State()
         self._overlay: LocalOverlay | None = None
@@ -216,6 +218,7 @@ class ProxyDriver:
     async def _adopt(self) -> None:
         """Take over the proxy of an earlier daemon, which knows more replicas than a state that is not up to date."""
         if not await self._is_running():
+            self.taken_over.set()
             return
         try:
             self._held = frozenset(json.loads((self._folder.path / "ports").read_text()))
@@ -239,6 +242,7 @@ class ProxyDriver:
                     is_small = bool(changes.targets) and not changes.needs_full_update
                     if not (is_small and await self._change_servers(changes.targets)):
                         await self._update(state, nursery)
+            self.taken_over.set()
             self._haproxy.limit_messages()
             self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
             with self._waiting as wait:
@@ -360,6 +364,12 @@ class ProxyDriver:
         """Reload soon, after which the old workers close each connection of a client after its next response."""
         self._wants_reload = True
         self._waiting.cancel()
+
+    def may_choose(self, task_id: str) -> bool:
+        """Return whether this proxy may send new requests to a replica. One that an earlier daemon left may to any."""
+        if self._serving is None:
+            return bool(self._held) or not self.taken_over.is_set()
+        return any(task_id in servers for servers in self._serving.config.servers.values())
 
     async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
         """Return those of the replicas that are answering a request of this proxy. Raises ProxyError.

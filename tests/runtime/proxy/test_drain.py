@@ -54,10 +54,32 @@ async def test_the_wait_ends_with_the_requests_or_its_bound(fields, busy_s, away
                     peers.unreachable.add("n2")
                 return task_ids if trio.current_time() - start_s < busy_s else []
 
-            return RequestDrain(Nodes(node_id, peers.channel(node_id), lambda: 0), lambda: cluster.fsm.state, find_busy)
+            nodes = Nodes(node_id, peers.channel(node_id), lambda: 0)
+            return RequestDrain(nodes, lambda: cluster.fsm.state, find_busy, lambda _: False)
 
         make_drain("n2", busy_s)
         if not away_after_s:
             peers.unreachable.add("n2")
         await make_drain("n1", 0).wait(tasks[0])
+    assert trio.current_time() - start_s == pytest.approx(waited_s, abs=0.3)
+
+
+@pytest.mark.parametrize(("chosen_s", "busy_s", "waited_s"), [(0, 999, 0), (3, 0, 3), (3, 5, 5), (999, 0, 10)])
+async def test_a_forgotten_replica_runs_while_its_nodes_proxy_uses_it(
+    chosen_s, busy_s, waited_s, autojump_clock, nursery
+):
+    cluster = LocalCluster()
+    facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=1)
+    await cluster.do(AddNode(node_id="n1", facts=facts))
+    await cluster.do(StartNode(node_id="n1", boot_id="b", facts=facts))
+    start_s = trio.current_time()
+
+    async def find_busy(task_ids):
+        return task_ids if trio.current_time() - start_s < busy_s else []
+
+    nodes = Nodes("n1", PeerNet(nursery).channel("n1"), lambda: 0)
+    drain = RequestDrain(
+        nodes, lambda: cluster.fsm.state, find_busy, lambda _: trio.current_time() - start_s < chosen_s
+    )
+    await drain.wait("web.1.0a")
     assert trio.current_time() - start_s == pytest.approx(waited_s, abs=0.3)

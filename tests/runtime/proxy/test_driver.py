@@ -117,7 +117,7 @@ class Proxies:
             caught_up=self.cluster.caught_up,
         )
         nodes = Nodes(node_id, self.peers.channel(node_id), lambda: 0)
-        self.drains[node_id] = RequestDrain(nodes, lambda: self.cluster.fsm.state, driver.find_busy)
+        self.drains[node_id] = RequestDrain(nodes, lambda: self.cluster.fsm.state, driver.find_busy, driver.may_choose)
 
         async def run() -> None:
             with trio.CancelScope() as self._scopes[node_id]:
