@@ -22,6 +22,7 @@ from consensus.store.state import State
 from hivemind.cluster.lost_machines import LostMachines
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.resets import Subnet
+from runtime.network.overlay.plan import gateway6, node_addresses
 
 log = structlog.get_logger()
 
@@ -50,7 +51,7 @@ class _CutOff(Struct, frozen=True):
 
 
 class BrokenConnections:
-    """`caught_up` returns once the replica has had the state of a leader."""
+    """Each call of `caught_up` returns when this node's replica of the state is up to date."""
 
     def __init__(
         self,
@@ -135,15 +136,13 @@ class BrokenConnections:
             await trio.sleep(pause_s)
             # The daemon may have hung meanwhile, and not know of new replicas.
             await self._caught_up()
-            state = self._fsm.state
+            nodes = self._fsm.state.nodes.values()
             # Only a ready node has told the cluster of all its replicas.
-            ready = [node for node in state.nodes.values() if node.status is NodeStatus.READY]
-            subnets = [
-                each for node in ready if node.id != self._node_id for each in (node.subnet, node.subnet6) if each
-            ]
-            # The first two addresses of a subnet are its node's.
-            own_addresses = {str(ipaddress.ip_network(subnet)[place]) for subnet in subnets for place in (0, 1)}
-            await _try_reset(self._reset, "any", subnets, partial(_list_used, self._fsm, own_addresses))
+            ready = [node for node in nodes if node.status is NodeStatus.READY and node.id != self._node_id]
+            subnets = [each for node in ready for each in (node.subnet, node.subnet6)]
+            of_nodes = [each for node in ready if node.subnet for each in node_addresses(node.subnet)]
+            of_nodes += [gateway6(node.subnet6) for node in ready if node.subnet6]
+            await _try_reset(self._reset, "any", subnets, partial(_list_used, self._fsm, of_nodes))
 
     async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
         for pause_s in _PAUSES_S:
