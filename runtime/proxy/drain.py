@@ -73,7 +73,7 @@ class RequestDrain:
         nodes.serve(FIND_BUSY, self._answer)
 
     async def wait(self, task_id: str) -> None:
-        """Return when no proxy has a request for the task any more, or after `choose_bound_s`."""
+        """Return when no proxy has a request for the task any more, or at the end of the task's bound."""
         # The proxy went on without the daemon, and learns of the replica's end no sooner than the agent.
         is_missed = task_id not in self._get_state().tasks and self._may_choose(task_id)
         bound_s = _FORGOTTEN_WAIT_S if is_missed else choose_bound_s(self._get_state(), task_id)
