@@ -24,6 +24,7 @@ STACK, APP, VOLUME = "customer-portal-production-europe", "storefront-rendering-
 DOMAIN = "checkout.customer-portal.production.europe-west.example.test"
 FILE = "a-configuration-file-with-a-rather-long-name.production.yaml"
 MISSING = "/mnt/a-directory-with-a-long-name-that-does-not-exist/on-any-of-the-machines/nightly-backups"
+LONG_LIST = 36
 HERE = f"?namespace={STACK}"
 OWN_PAGES = [
     *(f"stacks/{STACK}{tab}" for tab in ("", "/survival", "/logs")),
@@ -100,6 +101,10 @@ def cluster(tmp_path_factory):
         }
         client.post(f"/api/backup-schedules{HERE}", json=schedule).raise_for_status()
         client.post(f"/api/backup-schedules/{VOLUME}/run{HERE}").raise_for_status()
+        # A long list has a layout of its own, which the events of the crashing app reach only after a while.
+        for _ in range(LONG_LIST // 2):
+            client.post(f"/api/security/secrets/create{HERE}", json={"name": FILE, "value": "one"}).raise_for_status()
+            client.delete(f"/api/security/secrets/{FILE}{HERE}").raise_for_status()
         wait_until(lambda: len(read("/alerts")["alerts"]) >= 2, 120, lambda: str(read("/alerts")))
         yield made
 

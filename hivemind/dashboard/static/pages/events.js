@@ -64,7 +64,7 @@ function Older({ left, load }) {
 const EVENTS = [
   { title: "Event", wraps: true, value: (event) => event.what, show: (event) => html`<${Status} of=${event.what} tone=${event.tone} />` },
   { title: "Resource", value: (event) => event.about, show: (event) => (event.href && event.about ? html`<a href=${event.href}>${event.about}</a>` : event.about) },
-  { title: "Details", value: (event) => event.detail, width: "40%" },
+  { title: "Details", value: (event) => event.detail, width: "40%", yields: true },
   { title: "Namespace", value: (event) => event.namespace },
   { ...since("Time", "at"), small: true },
 ];

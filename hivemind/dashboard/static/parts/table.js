@@ -18,6 +18,7 @@ const SPARE = 12;
  * @property {boolean} [small] whether it is also shown on phones; by default only the first two columns are
  * @property {boolean} [wide] whether it is left out of narrow windows
  * @property {boolean} [wraps] whether its text takes two lines on phones, in place of being cut off
+ * @property {boolean} [yields] whether a long list cuts its text off earlier, to leave room for long names beside it
  * @property {string} [width] in CSS
  */
 
@@ -152,7 +153,7 @@ function Rows({ label, rows, columns, id, href, order, sort, note, plain }) {
     /** @type {HTMLElement | null} */ (/** @type {Element} */ (event.currentTarget).querySelector("a"))?.click();
   };
   const kind = (/** @type {any} */ column, /** @type {number} */ at) =>
-    [column.number && "number", column.wide && "wide", column.wraps && "wraps", !(column.small ?? at < 2) && "large"].filter(Boolean).join(" ");
+    [column.number && "number", column.wide && "wide", column.wraps && "wraps", column.yields && "yields", !(column.small ?? at < 2) && "large"].filter(Boolean).join(" ");
   const space = (/** @type {number} */ count) =>
     count > 0 && html`<tr class="space" aria-hidden="true"><td colspan=${columns.length} style=${{ height: `${count * ROW_PX}px` }}></td></tr>`;
   // Rows of equal height are needed only where some are left out. Keys count only within one flat list.
