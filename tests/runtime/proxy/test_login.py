@@ -350,7 +350,8 @@ async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, m
                 download = await nursery.start(partial(trio.run_process, curl, check=False))
                 await wait(lambda: file.exists() and file.stat().st_size > 1_000_000, "the download")
                 await do(DeleteUser(user_id="downloads"))
-                await wait(lambda: download.returncode is not None, "the end of the download")
+                with trio.fail_after(60):
+                    await download.wait()
             await wait_status("stays", 200)
             assert await net.reloads("n1") == reloads
 
