@@ -1,4 +1,4 @@
-"""The dashboard with 1,000 apps and 5,000 containers."""
+"""The dashboard with 1,000 apps and 5,000 containers, beside itself with a tenth of them."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-APPS, REPLICAS = 1000, 5
-MOST_MS = 100
-"""CPU time of the longest step of the page's thread, in which it answers neither clicks nor scrolling."""
+FEW, MANY, REPLICAS = 100, 1000, 5
+ROUNDS = 3
+MOST_GROWTH = 2
+"""Of the longest step of the page's thread, in which it answers neither clicks nor scrolling."""
 _CATEGORIES = ["toplevel", "disabled-by-default-devtools.timeline"]
 
 pytestmark = [pytest.mark.browser, pytest.mark.soak]
@@ -36,18 +37,21 @@ def longest_ms(page: Page, work: Any) -> float:
     return float(max(tasks)) / 1000
 
 
-def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> None:
+def deploy_apps(cluster: Any, numbers: range) -> None:
     # No node has the label, so that the containers need no machine.
     body = {"image": "hivemind/whoami", "replicas": REPLICAS, "node_affinity": "nowhere=true"}
     with cluster.client(1, timeout_s=60) as client:
-        for start in range(0, APPS, 50):
+        for start in numbers[::50]:
             apps = [
                 {"method": "POST", "path": "/deploy", "body": {"name": f"app-{n}", **body}}
                 for n in range(start, start + 50)
             ]
-            answer = client.post("/api/batch", json={"operations": apps, "atomic": True})
-            answer.raise_for_status()
-        assert client.get("/api/containers?limit=1").json()["data"]["total"] > APPS * REPLICAS
+            client.post("/api/batch", json={"operations": apps, "atomic": True}).raise_for_status()
+        assert client.get("/api/containers?limit=1").json()["data"]["total"] > numbers.stop * REPLICAS
+
+
+def measure_steps(open_page: Any, cluster: Any, apps: int, turn: int) -> dict[str, float]:
+    """Returns the longest step of each action in a new page, in ms of CPU."""
     page = open_page("secrets")
     expect(page.get_by_role("heading", level=1)).to_be_visible()
     navigation = page.get_by_role("navigation", name="Pages")
@@ -55,11 +59,11 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
 
     def open_list() -> None:
         navigation.get_by_role("link", name="Apps").click()
-        expect(page.get_by_text("1,002 apps")).to_be_visible()
+        expect(page.get_by_text(f"{apps + 2:,} apps")).to_be_visible()
 
     def find() -> None:
         search.press_sequentially("app-99")
-        expect(page.get_by_role("link", name="app-999")).to_be_visible()
+        expect(page.get_by_role("link", name=f"app-{apps - 1}")).to_be_visible()
         search.fill("")
 
     def sort() -> None:
@@ -73,12 +77,12 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
 
     def change() -> None:
         with cluster.client(2) as client:
-            client.post("/api/scale", json={"name": "app-5", "replicas": 4}).raise_for_status()
+            client.post("/api/scale", json={"name": "app-5", "replicas": REPLICAS + 1 + turn}).raise_for_status()
         page.wait_for_timeout(3000)
 
     def overview() -> None:
         navigation.get_by_role("link", name="Overview").click()
-        expect(page.get_by_text("of 1,002 running")).to_be_visible()
+        expect(page.get_by_text(f"of {apps + 2:,} running")).to_be_visible()
 
     def older_events() -> None:
         navigation.get_by_text("More", exact=True).click()
@@ -87,9 +91,19 @@ def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> N
         page.get_by_role("button", name="Load older entries").click()
         expect(page.get_by_text("2,000 events")).to_be_visible()
 
-    steps = {
-        step.__name__: round(longest_ms(page, step), 1)
-        for step in (open_list, find, sort, scroll, change, overview, older_events)
-    }
-    figure(f"dashboard with {APPS} apps, longest step in ms of CPU: {steps}")
-    assert max(steps.values()) < MOST_MS, steps
+    actions = [open_list, find, sort, scroll, change, overview, *([older_events] if apps == MANY else [])]
+    steps = {action.__name__: round(longest_ms(page, action), 1) for action in actions}
+    page.close()
+    return steps
+
+
+def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> None:
+    longest = {}
+    for numbers in (range(FEW), range(FEW, MANY)):
+        deploy_apps(cluster, numbers)
+        rounds = [measure_steps(open_page, cluster, numbers.stop, turn) for turn in range(ROUNDS)]
+        # A slow step of the page comes in each round, and a pause of the machine does not.
+        steps = {action: min(each[action] for each in rounds) for action in rounds[0]}
+        figure(f"dashboard with {numbers.stop} apps, longest step in ms of CPU: {steps}")
+        longest[numbers.stop] = max(steps.values())
+    assert longest[MANY] < MOST_GROWTH * longest[FEW]

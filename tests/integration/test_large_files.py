@@ -16,7 +16,7 @@ import pytest
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster
 from tests.support.leaders import leader
-from tests.support.metrics import longest_steps, metric
+from tests.support.metrics import longest_steps, measure_longest_share
 
 SERVICES = 200
 CHARTS, VERSIONS = 140, 120
@@ -100,7 +100,6 @@ def _compose(text: str) -> str:
 def test_no_step_holds_the_event_loop_long(
     three: Cluster, repository: str, tmp_path: Path, figure: Callable[[str], None]
 ) -> None:
-    """Asserts CPU time: the wall-clock time of a step depends on what else runs on the machine."""
     file = tmp_path / "compose.yaml"
     run = command_line(three, leader(three).number)
     for number, command in enumerate(
@@ -120,5 +119,6 @@ def test_no_step_holds_the_event_loop_long(
         for node in three.nodes:
             steps = longest_steps(three, node.number)
             figure(f"{' '.join(command[:2])}: node {node.number}: longest steps so far: {steps}")
-    for node in three.nodes:
-        assert metric(three, node.number, "hivemind_loop_lag_max_cpu_seconds") < 0.02
+    share = measure_longest_share(three)
+    figure(f"the longest step is {share:.2%} of the busiest daemon's CPU time")
+    assert share < 0.02

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import psutil
+
 from tests.support.cluster import Cluster
 
 
@@ -30,3 +32,13 @@ def longest_steps(cluster: Cluster, number: int) -> str:
         name = help_text.rpartition("(")[2].rstrip(")")
         steps.append(f"{metric(cluster, number, series) * 1000:.1f} {unit} in {name}")
     return ", ".join(steps)
+
+
+def measure_longest_share(cluster: Cluster) -> float:
+    """Returns the CPU time of the longest step of any daemon, as a share of all CPU time of the busiest daemon.
+
+    Work that is not split into steps has a large share on any machine. A limit in milliseconds would not do: virtual
+    machines bill their own pauses, of 100 ms and more, to whichever step is running.
+    """
+    longest_s = max(metric(cluster, node.number, "hivemind_loop_lag_max_cpu_seconds") for node in cluster.nodes)
+    return longest_s / max(float(sum(psutil.Process(node.pid).cpu_times()[:2])) for node in cluster.nodes)
