@@ -44,14 +44,13 @@ from runtime.node.conditions import NodeConditions
 from runtime.proxy.ports import addresses_of
 from runtime.supervision.supervisor import Part
 
-_PROXY_WAIT_S = 5.0
-
 
 class NetworkParts:
     """`container_network` and `overlay` are None on a node that takes no part in the overlay.
 
     `unreported` returns the statuses of this node's tasks that the cluster does not have yet. `members_changed`
     returns at the next change of a member in gossip, and `proxy_taken_over` once the proxy follows this daemon.
+    `drained` returns when the proxies have no request for a task.
     """
 
     def __init__(
@@ -65,6 +64,7 @@ class NetworkParts:
         members_changed: Callable[[], Awaitable[None]],
         ping_daemon: Callable[[str], Awaitable[object]],
         proxy_taken_over: Callable[[], Awaitable[None]],
+        drained: Callable[[str], Awaitable[None]],
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
@@ -100,6 +100,7 @@ class NetworkParts:
             conditions=conditions,
             caught_up=partial(_wait_for_proxy, caught_up, proxy_taken_over),
             unreported=unreported,
+            drained=drained,
             config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
         )
         dead = DeadNodes(membership)
@@ -144,7 +145,7 @@ async def _wait_for_proxy(caught_up: Callable[[], Awaitable[None]], taken_over: 
     The new rules cut off the replicas that the cluster has given up meanwhile, to which the old proxy still sends.
     """
     await caught_up()
-    with trio.move_on_after(_PROXY_WAIT_S):
+    with trio.move_on_after(PacketRulesConfig().longest_drain_s):
         await taken_over()
 
 

@@ -89,6 +89,7 @@ class Parts:
             members_changed=cluster.members.changed,
             ping_daemon=cluster.ping,
             proxy_taken_over=lambda: self.proxy.driver.taken_over.wait(),
+            drained=lambda task_id: self.proxy.drain.wait(task_id),
         )
         self.certificates = CertificateParts(core, keys.data_keys, keys.member_keys, secrets)
         self.images: ImageParts = ImageParts(

@@ -65,7 +65,8 @@ class RequestDrain:
         self._get_state = get_state
         self._find_busy = find_busy
         self._may_choose = may_choose
-        self._waiting: set[str] = set()
+        self._waiting: list[str] = []
+        """A task is listed once for each caller of `wait`."""
         self._asking = trio.Lock()
         self._asked_at_s = -math.inf
         self._asked: frozenset[str] = frozenset()
@@ -79,14 +80,14 @@ class RequestDrain:
         bound_s = _FORGOTTEN_WAIT_S if is_missed else choose_bound_s(self._get_state(), task_id)
         if not bound_s:
             return
-        self._waiting.add(task_id)
+        self._waiting.append(task_id)
         try:
             with trio.move_on_after(bound_s) as bound:
                 # HAProxy tells nobody when a request ends.
                 while (is_missed and self._may_choose(task_id)) or await self._is_busy(task_id):  # noqa: ASYNC110
                     await trio.sleep(_POLL_S)
         finally:
-            self._waiting.discard(task_id)
+            self._waiting.remove(task_id)
         if bound.cancelled_caught:
             log.warning("stopped_with_open_requests", task=task_id, after_s=bound_s)
 

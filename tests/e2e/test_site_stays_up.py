@@ -276,20 +276,22 @@ def test_each_fault_of_the_database(site, note):
 
 
 @pytest.mark.soak
-def test_a_daemon_returns_after_its_replica_was_replaced(site):
+@pytest.mark.parametrize("has_hung", [False, True], ids=["killed", "hung"])
+def test_a_daemon_returns_after_its_replica_was_replaced(site, has_hung):
     """Its proxy has gone on with the old replica, which must not end before the proxy has the new one."""
     number = site.find_node("web")
     node = site.cluster.node(number)
+    leave, come_back = (node.sigstop, node.sigcont) if has_hung else (node.kill9, node.start)
     with site.visit(node.address) as client:
         site.hosts.away.add(number)
-        node.kill9()
+        leave()
 
         def is_replaced():
             found = [each for each in site.list_containers() if each["app"] == "web"]
             return [(each["status"], each["node_id"] == node.name) for each in found] == [("running", False)]
 
         wait_until(is_replaced, WAIT_S, site.describe, errors=NOT_YET)
-        node.start()
+        come_back()
         site.wait_repaired()
         client.wait_steady(time.monotonic())
     assert not client.list_errors(client.requests[0].began_s)

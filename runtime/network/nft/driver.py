@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from consensus.commands import TaskReport
 from consensus.model.node import ConditionKind
+from consensus.model.task import TaskState
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -53,12 +54,14 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
         longest_adoption_s: how long rules of an earlier daemon stay without a leader. The node's containers may be
             started again after this time.
         longest_admission_s: how long a start waits for the rules before it is put off.
+        longest_drain_s: how long a change waits for the proxy, if it cuts off a replica that still runs on this node.
     """
 
     table_check_s: float = 2.0
     host_check_s: float = 10.0
     longest_adoption_s: float = 60.0
     longest_admission_s: float = 15.0
+    longest_drain_s: float = 5.0
     retry_first_s: float = 0.2
     retry_last_s: float = 5.0
 
@@ -71,6 +74,7 @@ class PacketRules:
         caught_up: returns when this node's replica of the state is up to date.
         conditions: gets the condition `no_isolation` while there is a `problem`.
         unreported: returns this node's reports that the cluster has not accepted yet, by task id; see `note_report`.
+        drained: returns when the proxy no longer uses a task of this node that the cluster has given up.
 
     Attributes:
         problem: why the kernel's rules are not up to date or not effective; None if they are.
@@ -88,6 +92,7 @@ class PacketRules:
         caught_up: Callable[[], Awaitable[None]],
         conditions: NodeConditions | None = None,
         unreported: Callable[[], Mapping[str, TaskReport]] = dict,
+        drained: Callable[[str], Awaitable[None]] | None = None,
         nft: Nft | None = None,
         config: PacketRulesConfig | None = None,
     ) -> None:
@@ -100,6 +105,7 @@ class PacketRules:
         self._is_awaited = False
         self._caught_up = caught_up
         self._unreported = unreported
+        self._drained = drained
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
         self._node_id = node_id
@@ -361,9 +367,22 @@ class PacketRules:
         is_large = max(len(wanted.chains), 0 if before is None else len(before.chains)) > _MAX_INLINE_CHAINS
         commands = await trio.to_thread.run_sync(compare) if is_large else compare()
         if commands:
+            await self._drain_forgotten(state)
             await self._nft.apply(commands)
             self._in_kernel, self._in_kernel6 = wanted, wanted6
         self._set_enforced(state)
+
+    async def _drain_forgotten(self, state: State) -> None:
+        """Waits for the requests of this node's replicas that the rules of `state` would cut off while they run.
+
+        The cluster replaces the replicas of a daemon that hangs. The proxy learns of that no sooner than the rules.
+        """
+        if self.enforced is None or self._drained is None:
+            return
+        with trio.move_on_after(self._config.longest_drain_s):
+            for task in list(self.enforced.list_node_tasks(self._node_id)):
+                if task.id not in state.tasks and task.status.state is TaskState.RUNNING:
+                    await self._drained(task.id)
 
     def _set_problem(self, problem: str | None) -> None:
         if problem != self.problem:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import math
 import subprocess
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from consensus import commands as c
+from consensus.model.node import NodeStatus
 from runtime.network.nft import traffic_log
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
 from runtime.network.nft.nft import Nft
@@ -37,8 +41,8 @@ class _Kernel:
         await trio.sleep_forever()
 
 
-def _rules(kernel: Any, caught_up: trio.Event, **fields: Any) -> PacketRules:
-    feed = overlay_cluster()
+def _rules(kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any = None, **fields: Any) -> PacketRules:
+    feed = feed or overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, **fields)
     mesh: Any = SimpleNamespace(
         has_ipv6=False,
@@ -53,6 +57,7 @@ def _rules(kernel: Any, caught_up: trio.Event, **fields: Any) -> PacketRules:
         mesh=mesh,
         bridge="none",
         caught_up=caught_up.wait,
+        drained=drained,
         nft=kernel,
         config=PacketRulesConfig(longest_adoption_s=60.0),
     )
@@ -87,6 +92,37 @@ async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> N
         # By the steady clock, which counts only waiting. A driver that waits for the cluster does so for a minute.
         with trio.fail_after(5):
             await kernel.is_changed.wait()
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("proxy_s", "cut_s"), [(0, 0), (1.5, 1.5), (math.inf, 5)])
+async def test_a_forgotten_replica_is_cut_off_after_the_proxy_has_left_it(proxy_s, cut_s, autojump_clock, monkeypatch):
+    async def run_here(work, *arguments):
+        return work(*arguments)
+
+    async def drained(task_id):
+        asked.append(task_id)
+        await trio.sleep(proxy_s)
+
+    monkeypatch.setattr(traffic_log, "follow", _never)
+    monkeypatch.setattr(netlink_reader, "own_networks", lambda: ())
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
+    feed, asked = overlay_cluster(), []
+    kernel = SimpleNamespace(chains=AsyncMock(return_value=()), apply=AsyncMock())
+    rules = _rules(kernel, trio.Event(), feed=feed, drained=drained)
+    monkeypatch.setattr(rules, "_check_tables", AsyncMock())
+    monkeypatch.setattr(rules, "_ensure_bridge", AsyncMock(return_value=None))
+    (here,), (elsewhere,) = feed.tasks("web"), serve(feed, "api", {"10.244.1.2": "n2"})
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(rules.run)
+        await rules.enforced_changed()
+        began_s = trio.current_time()
+        feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
+        feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
+        feed.accepted(c.RemoveTasks([here.id, elsewhere]))
+        while here.id in rules.enforced.tasks:
+            await rules.enforced_changed()
+        assert (asked, trio.current_time() - began_s) == ([here.id], pytest.approx(cut_s, abs=0.1))
         nursery.cancel_scope.cancel()
 
 
