@@ -11,6 +11,7 @@ import yaml
 from api.formats.apply.changes import find_coming_spec
 from consensus.log.features import LEVEL
 from consensus.model.namespace import name_from
+from tests.api.test_routes_stacks import put
 
 MANIFESTS = """
 apiVersion: v1
@@ -433,3 +434,15 @@ async def test_services_are_deleted_without_their_apps(admin: Any, world: Any) -
     )
     state = world.fsm.state
     assert [port.host_port for port in find_coming_spec(state, state.apps["web"]).ports] == [None]
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_manifests_warn_if_they_take_an_app_out_of_its_stack(dry_run: bool, admin: Any) -> None:
+    await put(admin, {"services": {"web": {"image": "x"}}})
+    text = "{kind: Deployment, metadata: {name: %s}, spec: {template: {spec: {containers: [{name: a, image: y}]}}}}"
+    objects = [*documents(text % "web"), *documents(text % "other")]
+    _, answer = await applied(admin, objects, namespace="shop", dry_run=dry_run)
+    assert answer["warnings"] == [
+        "app web: leaves the stack 'shop', and loses the settings that it had there;"
+        " `hivemind rollback web -n shop` takes that back"
+    ]

@@ -24,6 +24,7 @@ from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.previews import adapt_to_preview
 from api.formats.apply.stages import Stage, hold_back
 from api.formats.apply.substitutions import Variables, conceal
+from api.formats.apply.takeovers import note_takeovers
 from api.formats.apply.volume_policies import note_policies
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
@@ -222,7 +223,8 @@ async def deploy(
         *await warn_of_loss(call, state, map(pins.pin_spec, wanted.apps.values())),
     ]
     of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
-    return replace(done, warnings=[*map(str, wanted.notes), *done.warnings, *of_images, *ignored])
+    notes = [*note_takeovers(namespace, planned), *wanted.notes]
+    return replace(done, warnings=[*map(str, notes), *done.warnings, *of_images, *ignored])
 
 
 async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variables) -> Wanted:

@@ -1,0 +1,26 @@
+"""Warnings about apps and jobs that a deploy takes out of their stack or Helm release."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from api.formats.apply.changes import Planned
+from api.formats.apply.notes import Note
+from api.formats.apply.wanted import OWNER, Owner
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.workload import WorkloadSpec
+
+
+def note_takeovers(namespace: str, planned: Iterable[Planned]) -> Iterator[Note]:
+    """Yield a note for each update after which an app or job no longer belongs to its owner.
+
+    Manifests replace whatever has their name, with its domains and mounts, and the owner's next deploy is refused.
+    """
+    for each in planned:
+        if not (isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec)):
+            continue
+        for label in (STACK_LABEL, OWNER):
+            if (name := each.before.labels.get(label)) and name != each.after.labels.get(label):
+                text = f"leaves the {Owner(label, name)}, and loses the settings that it had there"
+                way_back = f"; `hivemind rollback {each.name} -n {namespace}` takes that back" * (each.kind == "app")
+                yield Note(f"{each.kind} {each.name}", text + way_back)
