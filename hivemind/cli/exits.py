@@ -31,6 +31,10 @@ _IF_UNTRUSTED = (
     "hivemind: somebody may be intercepting the connection. If the cluster was set up anew, run `hivemind admin ca"
     " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`"
 )
+_IF_UNKNOWN_CA = (
+    "hivemind: a node's certificate is from the cluster's own CA. Log in with `hivemind login`, or set"
+    " HIVEMIND_CA_FINGERPRINT to the output of `hivemind admin ca --fingerprint` on a node"
+)
 # Not compiled here, because only errors need them, and all commands import this module.
 _SERVICE_OF_APPS = r"service '\S+' is that of (\S+): it goes with its last app"
 _BUSY = r"deployment '(\S+)' of app '(\S+)' (?:goes on; wait for it|is paused; promote it) or roll it back"
@@ -152,4 +156,6 @@ class ExitCodes(click.Group):
             click.echo("hivemind: log in with `hivemind login`, or set HIVEMIND_TOKEN", err=True)
         if isinstance(problem, UntrustedServer):
             click.echo(_IF_UNTRUSTED, err=True)
+        elif isinstance(problem, ServerUnreachable) and "CERTIFICATE_VERIFY_FAILED" in str(problem):
+            click.echo(_IF_UNKNOWN_CA, err=True)
         sys.exit(choose_exit_code(problem))

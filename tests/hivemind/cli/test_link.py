@@ -117,6 +117,12 @@ def test_a_released_login_is_pinned_once_its_node_speaks_tls(
     assert node.requests == ["https"]
 
 
+def test_a_script_that_does_not_know_the_ca_is_told_how_to_name_it(hivemind: Any, node: Server, far: None) -> None:
+    done = hivemind(*STATUS, HIVEMIND_SERVER=node.url.replace("http:", "https:"), HIVEMIND_TOKEN="key")
+    assert (done.exit_code, node.requests) == (Exit.CONNECTION, [])
+    assert "set HIVEMIND_CA_FINGERPRINT to" in done.stderr
+
+
 def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, far: None, tmp_path: Path) -> None:
     script = {"HIVEMIND_SERVER": node.url, "HIVEMIND_TOKEN": "key"}
     assert hivemind(*STATUS, **script).stderr == ""
