@@ -217,11 +217,11 @@ class VisitedSite:
         def is_protected() -> bool:
             found = self.read_replication()
             is_copied = found and found["ready"] == len(found["copies"]) == 2 and found["auto_failover"]
-            return (
-                is_copied
-                and not found["move"]
-                and [each["status"] for each in self.list_containers()] == ["running"] * 6
-            )
+            containers = self.list_containers()
+            # The database's name leads to it at once, but its published port only when its check has passed.
+            is_checked = all(each["health"]["status"] == "healthy" for each in containers if each["app"] == "db")
+            is_running = [each["status"] for each in containers] == ["running"] * 6
+            return is_copied and not found["move"] and is_running and is_checked
 
         wait_until(is_protected, WAIT_S, self.describe, poll_s=0.5, errors=NOT_YET)
         self.wait_commit(time.time())
