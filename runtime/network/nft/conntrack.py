@@ -74,10 +74,10 @@ def delete_stale6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> i
     return _delete_all(_FAMILY_HEADER6, _stale_entries6(frontends, ipaddress.IPv6Network(subnet)))
 
 
-def _delete_all(header: bytes, originals: Iterable[bytes]) -> int:
+def _delete_all(header: bytes, tuples: Iterable[bytes], direction: int = _ORIGINAL) -> int:
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as kernel:
-            return sum(_delete(kernel, header, original) for original in list(originals))
+            return sum(_delete(kernel, header + attribute(direction | NESTED, each)) for each in list(tuples))
     except OSError as error:
         raise NftError(f"stale connection tracking entries cannot be deleted: {error.strerror}") from error
 
@@ -85,12 +85,13 @@ def _delete_all(header: bytes, originals: Iterable[bytes]) -> int:
 class TcpFlow(Struct, frozen=True):
     """An open connection from `client` to `server`, which this machine's rules have led to `backend`.
 
-    `is_answered` is false while it is being opened.
+    `client_at_backend` is the client as the backend sees it. `is_answered` is false while it is being opened.
     """
 
     client: Endpoint
     server: Endpoint
     backend: Endpoint
+    client_at_backend: Endpoint
     is_answered: bool
 
 
@@ -106,29 +107,32 @@ def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpF
             entry = _by_type(body[len(header) :])
             state = _by_type(_by_type(entry.get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")).get(_TCP_STATE)
             if state is not None and state[0] in _OPEN_STATES:
-                backend, _ = _source_and_target(entry[_REPLY])
-                flows.append(TcpFlow(*_source_and_target(entry[_ORIGINAL]), backend, state[0] != _SYN_SENT))
+                original, reply = _source_and_target(entry[_ORIGINAL]), _source_and_target(entry[_REPLY])
+                flows.append(TcpFlow(*original, *reply, is_answered=state[0] != _SYN_SENT))
     return flows
 
 
 def delete_tcp_flows(flows: Collection[TcpFlow]) -> None:
-    """Delete the entries of `flows`, so that their next packets pass the rules anew. Blocks, and raises NftError."""
+    """Delete the entries of `flows`, so that their next packets pass the rules anew. Blocks, and raises NftError.
+
+    Entries are found by their backends. A client that has got another backend meanwhile would hang without its entry.
+    """
     for header, family in ((_FAMILY_HEADER, socket.AF_INET), (_FAMILY_HEADER6, socket.AF_INET6)):
-        is_ipv6 = family == socket.AF_INET6
-        _delete_all(header, (_encode_original(flow, family) for flow in flows if (":" in flow.client[0]) is is_ipv6))
+        of_family = (flow for flow in flows if (":" in flow.client[0]) is (family == socket.AF_INET6))
+        _delete_all(header, (_encode_reply(flow, family) for flow in of_family), _REPLY)
 
 
-def _encode_original(flow: TcpFlow, family: int) -> bytes:
+def _encode_reply(flow: TcpFlow, family: int) -> bytes:
     source, target = (_SOURCE, _TARGET) if family == socket.AF_INET else (_SOURCE6, _TARGET6)
     return nested(
         _ADDRESSES,
-        attribute(source, socket.inet_pton(family, flow.client[0])),
-        attribute(target, socket.inet_pton(family, flow.server[0])),
+        attribute(source, socket.inet_pton(family, flow.backend[0])),
+        attribute(target, socket.inet_pton(family, flow.client_at_backend[0])),
     ) + nested(
         _PROTOCOL,
         attribute(_NUMBER, bytes([socket.IPPROTO_TCP])),
-        attribute(_SOURCE_PORT, flow.client[1].to_bytes(2)),
-        attribute(_TARGET_PORT, flow.server[1].to_bytes(2)),
+        attribute(_SOURCE_PORT, flow.backend[1].to_bytes(2)),
+        attribute(_TARGET_PORT, flow.client_at_backend[1].to_bytes(2)),
     )
 
 
@@ -262,9 +266,9 @@ def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
     return (source, int.from_bytes(ports[_SOURCE_PORT])), (target, int.from_bytes(ports[_TARGET_PORT]))
 
 
-def _delete(kernel: socket.socket, header: bytes, original: bytes) -> bool:
+def _delete(kernel: socket.socket, request: bytes) -> bool:
     """Deletes an entry. Returns False if it has expired meanwhile."""
-    kernel.send(message(_DELETE, header + attribute(_ORIGINAL | NESTED, original), ACKNOWLEDGE))
+    kernel.send(message(_DELETE, request, ACKNOWLEDGE))
     code = next((error_code(body) for kind, body in messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
     if code not in (0, errno.ENOENT):
         raise OSError(code, os.strerror(code))

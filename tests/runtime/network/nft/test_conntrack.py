@@ -130,16 +130,23 @@ def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None
     feed, compiler = overlay_cluster(), Compiler("n1")
     serve(feed, "dns", {lost: "n2"}, port=_PORT)
     _apply(feed, compiler)
-    with socket.create_server((kept, _PORT)), socket.socket() as client:
+    with socket.create_server((kept, _PORT)) as server, socket.socket() as client:
         client.setblocking(False)
         client.connect_ex((feed.state.services["dns"].virtual_ip, _PORT))
         (task,) = feed.state.list_app_tasks("dns")
         status = replace(task.status, ip_address=kept)
         feed.accepted(c.ReportTasks("n2", [c.TaskReport(task.id, status)]))
         _apply(feed, compiler)
+        (attempt,) = conntrack.list_tcp_flows(False, mentioning=[socket.inet_aton(lost)])
         assert trio.run(reset_connections, [ipaddress.ip_network(lost)]) == 1
         assert select.select([], [client], [], 60)[1]
         assert client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 0
+        # A second reset has listed the attempt too, and comes late.
+        conntrack.delete_tcp_flows([attempt])
+        with server.accept()[0] as accepted:
+            accepted.sendall(b"!")
+            client.settimeout(10)
+            assert client.recv(1) == b"!"
 
 
 def test_a_connection_to_a_spared_address_goes_on_while_its_server_knows_it(own_network: None) -> None:
