@@ -196,7 +196,7 @@ def _wait_sidecar(cluster: LabCluster) -> None:
     """Waits until the sidecar of each replica reads its main container at localhost."""
 
     def output(*command: str) -> str:
-        return cluster.cli(1, "container", "exec", *command).stdout
+        return cluster.cli(1, "container", "exec", *command).stdout.strip()
 
     def read() -> bool:
         found = [each["id"] for each in cluster.wait_running(1, "pair", 2, timeout_s=_TIMEOUT_S)]
