@@ -7,7 +7,10 @@ import gc
 import time
 from collections.abc import Mapping
 
+import trio
+
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
+_TRIM_EVERY_S = 60.0
 _YOUNG_OBJECTS = 1_000
 """With 5,000, a collection took up to 90 ms while 10,000 tasks were created, and with 1,000 up to 17 ms. Both took the
 same time in total."""
@@ -28,11 +31,16 @@ def tune_malloc() -> None:
         mallopt(_M_TRIM_THRESHOLD, 16 << 20)
 
 
-def trim_malloc() -> None:
-    """Give the free pages of glibc's heap back to the system. The start of a daemon leaves some MiB of them."""
+async def keep_trimming() -> None:
+    """Give the free pages of glibc's heap back to the system, now and every minute, until cancelled.
+
+    By itself, glibc returns only the end of the heap. The start of a daemon leaves some MiB of free pages within it,
+    and so does each large table that moves.
+    """
     malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if malloc_trim is not None:
+    while malloc_trim is not None:
         malloc_trim(0)
+        await trio.sleep(_TRIM_EVERY_S)
 
 
 def exclude_objects() -> None:

@@ -130,17 +130,19 @@ def test_resident_memory_is_level(
     with counted_cluster(request, tmp_path, engine, nodes) as cluster:
         wait_all_voting(cluster)
         processes = [psutil.Process(node.pid) for node in cluster.nodes]
-        resident: dict[int, list[int]] = {}
+        own: dict[int, list[int]] = {}
         for done in range(step, cycles + 1, step):
             run_cycles(cluster, app_cycle, range(done - step, done), at_once=25)
-            resident[done] = [process.memory_info().rss for process in processes]
-            line = f"after {done} cycles: {', '.join(f'{each / 1e6:.1f}' for each in resident[done])} MB resident"
+            memories = [process.memory_info() for process in processes]
+            # The kernel may drop the pages of files at any time, which would hide a leak.
+            own[done] = [each.rss - each.shared for each in memories]
+            line = f"after {done} cycles: {', '.join(f'{each.rss / 1e6:.1f}' for each in memories)} MB resident"
             print(line, flush=True)
             if done % 500 == 0:
                 figure(line)
         garbage = [Counter(take_census(node).garbage).most_common(5) for node in cluster.nodes]
-    later = [done for done in resident if done > cycles / 2]
-    slopes = [100 * statistics.linear_regression(later, [resident[n][k] for n in later]).slope for k in range(nodes)]
+    later = [done for done in own if done > cycles / 2]
+    slopes = [100 * statistics.linear_regression(later, [own[n][k] for n in later]).slope for k in range(nodes)]
     figure(f"in the second half: {', '.join(f'{slope / 1e6:+.3f}' for slope in slopes)} MB per 100 cycles")
     figure(f"unreachable objects that were not freed: {garbage}")
     assert max(slopes) < LEVEL_BYTES_PER_100_CYCLES

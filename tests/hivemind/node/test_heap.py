@@ -76,3 +76,24 @@ thread.join()
 print(len(errors))
 """
     assert printed(program) == "0"
+
+
+def test_free_pages_within_the_heap_go_back_to_the_system() -> None:
+    program = """
+import psutil, trio, trio.testing
+
+async def main():
+    heap.tune_malloc()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(heap.keep_trimming)
+        await trio.sleep(1)
+        pieces = [b"x" * 2**20 for _ in range(100)]
+        del pieces[:-1]
+        before = psutil.Process().memory_info().rss
+        await trio.sleep(60)
+        print(before - psutil.Process().memory_info().rss > 50 * 2**20)
+        nursery.cancel_scope.cancel()
+
+trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+"""
+    assert printed(program) == "True"
