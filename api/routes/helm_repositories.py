@@ -99,6 +99,7 @@ ROUTES = (
         body=HelmRepositoryBody,
         answer=HelmRepositoryAnswer,
         status=201,
+        other_answers=((200, HelmRepositoryAnswer),),
         batchable=False,
         replicated=False,
     ),

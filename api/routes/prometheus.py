@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from api.containers import scraping
@@ -42,6 +44,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="metrics:read",
         handler=list_targets,
+        answer=list[dict[str, Any]],
         enveloped=False,
     ),
     Route(

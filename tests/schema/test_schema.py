@@ -47,6 +47,8 @@ EXCLUDED_PATHS = (
     "/observability/logging/configure",
 )
 REQUEST_TIMEOUT_S = 20
+CONFIG = 'checks.not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", 503]'
+"""The process engine answers 503 to what needs Docker."""
 PROGRAM = os.environ.get("HIVEMIND_SCHEMATHESIS")
 
 
@@ -72,6 +74,7 @@ def test_every_response_conforms_to_the_openapi_document(tmp_path: Path) -> None
             *("--continue-on-failure", "--no-color"),
             *("--exclude-path-regex", f"^(/api)?({excluded})$"),
         ]
+        (tmp_path / "schemathesis.toml").write_text(CONFIG)
         hooks = {"SCHEMATHESIS_HOOKS": "hooks", "PYTHONPATH": str(Path(__file__).parent)}
         hooks["HIVEMIND_SCHEMA_VALUES"] = json.dumps(known)
         done = subprocess.run(argv, env={**clean_environment(), **hooks}, cwd=tmp_path, capture_output=True, text=True)
