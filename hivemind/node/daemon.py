@@ -96,7 +96,7 @@ class Daemon:
         await self._serving.wait()
         prepare_encoding()
         heap.tune_garbage_collector()
-        nursery.start_soon(heap.keep_trimming)
+        await supervisor.start([Part("heap", heap.keep_trimming, optional=False)])
         core.loop_lag.begin()
         await supervisor.start([Part("leaving", partial(self._leave_when_asked, parts), optional=False)])
         service_manager.started(f"node {core.node_id} runs, its API is at port {config.api_port}")
