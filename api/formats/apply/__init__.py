@@ -14,6 +14,7 @@ previews.py   what the preview of a pull request gets of its files
 secret_rows.py the secrets in which stacks and releases keep their own data
 stages.py     what a deploy leaves until its new services are healthy
 substitutions.py  keeps the values of secret variables out of specs
+takeovers.py  warnings about apps and jobs that leave their stack or Helm release
 volume_policies.py  the copies and the failover that a file asks for its volumes
 wanted.py     the objects that a stack or manifests ask for
 """
