@@ -22,7 +22,6 @@ def note_takeovers(namespace: str, planned: Iterable[Planned]) -> Iterator[Note]
         for label in (STACK_LABEL, OWNER):
             if (name := each.before.labels.get(label)) and name != each.after.labels.get(label):
                 text = f"leaves the {Owner(label, name)}, and loses the settings that it had there"
-                way_back = f"; `hivemind app rollback {each.name} -n {namespace}` takes that back" * (
-                    each.kind == "app"
-                )
-                yield Note(f"{each.kind} {each.name}", text + way_back)
+                if each.kind == "app":
+                    text += f"; `hivemind app rollback {each.name} -n {namespace}` takes that back"
+                yield Note(f"{each.kind} {each.name}", text)
