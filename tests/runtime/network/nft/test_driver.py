@@ -26,6 +26,11 @@ async def _never(_: object) -> None:
     await trio.sleep_forever()
 
 
+async def _run_here(work: Any, *arguments: Any, **options: Any) -> Any:
+    """Threads that exist already are not in a test's network namespace, and a mock clock does not wait for them."""
+    return work(*arguments)
+
+
 class _Kernel:
     """Takes one change, and is then busy."""
 
@@ -97,16 +102,13 @@ async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.parametrize(("proxy_s", "cut_s"), [(0, 0), (1.5, 1.5), (math.inf, 5)])
 async def test_a_forgotten_replica_is_cut_off_after_the_proxy_has_left_it(proxy_s, cut_s, autojump_clock, monkeypatch):
-    async def run_here(work, *arguments):
-        return work(*arguments)
-
     async def drained(task_id):
         asked.append(task_id)
         await trio.sleep(proxy_s)
 
     monkeypatch.setattr(traffic_log, "follow", _never)
     monkeypatch.setattr(netlink_reader, "own_networks", lambda: ())
-    monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
+    monkeypatch.setattr(trio.to_thread, "run_sync", _run_here)
     feed, asked = overlay_cluster(), []
     kernel = SimpleNamespace(chains=AsyncMock(return_value=()), apply=AsyncMock())
     rules = _rules(kernel, trio.Event(), feed=feed, drained=drained)
@@ -129,10 +131,6 @@ async def test_a_forgotten_replica_is_cut_off_after_the_proxy_has_left_it(proxy_
 @needs_kernel
 @pytest.mark.parametrize("elements", ["map ip hivemind isolated", "set ip hivemind internal"])
 def test_flushed_elements_are_restored(elements: str, own_network: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run_here(work: Any, *arguments: Any, **options: Any) -> Any:
-        """Threads that exist already are not in the test's network namespace."""
-        return work(*arguments)
-
     def run_nft(verb: str) -> str:
         return subprocess.check_output(["nft", verb, elements], text=True)
 
@@ -156,5 +154,5 @@ def test_flushed_elements_are_restored(elements: str, own_network: None, monkeyp
             nursery.cancel_scope.cancel()
 
     monkeypatch.setattr(traffic_log, "follow", _never)
-    monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
+    monkeypatch.setattr(trio.to_thread, "run_sync", _run_here)
     trio.run(check, clock=MockClock(autojump_threshold=0))
