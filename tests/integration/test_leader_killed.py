@@ -88,6 +88,7 @@ async def test_no_step_blocks_the_event_loop_long_under_writes(three: Cluster, f
     for node in three.nodes:
         slow = metric(three, node.number, 'hivemind_loop_slow_steps_total{over_s="0.02"}')
         figure(f"writes at all nodes: node {node.number}: {longest_steps(three, node.number)}; over 20 ms: {slow:g}")
+        assert metric(three, node.number, "hivemind_loop_lag_max_seconds") < 0.5
     share = await trio.to_thread.run_sync(measure_longest_share, three)
     figure(f"writes at all nodes: the longest step is {share:.2%} of the busiest daemon's CPU time")
     assert share < 0.02
