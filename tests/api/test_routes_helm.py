@@ -207,3 +207,17 @@ def test_an_object_whose_kind_is_no_text_does_not_keep_a_release_from_being_dele
     texts = dict.fromkeys(("chart", "version", "app_version", "notes", "updated_at"), "")
     revision = Revision(number=1, values={}, objects=[{"kind": [None], "metadata": {"name": "a"}}], **texts)
     assert list_objects_to_keep([revision]) == []
+
+
+async def test_manifests_warn_if_they_take_an_app_or_job_out_of_its_release(admin: Any) -> None:
+    await installed(admin)
+    spec = {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "a", "image": "y"}]}}}
+    job = {"kind": "Job", "metadata": {"name": "once"}, "spec": spec}
+    spec = {"template": {"spec": {"containers": [{"name": "a", "image": "y"}]}}}
+    app = {"kind": "Deployment", "metadata": {"name": "extra"}, "spec": spec}
+    status, answer = await admin.send("POST", "/manifests", {"objects": [app, job], "namespace": "shop"})
+    assert status == 200, answer
+    assert [warning.partition(",")[0] for warning in answer["warnings"]] == [
+        "app extra: leaves the release 'my-release'",
+        "job once: leaves the release 'my-release'",
+    ]

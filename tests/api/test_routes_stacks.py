@@ -306,7 +306,9 @@ async def test_devices_may_be_written_in_any_order(admin: Any) -> None:
 async def test_an_app_of_another_origin_is_never_taken_over(admin: Any) -> None:
     await admin.send("POST", "/deploy", {"name": "web", "namespace": "shop", "image": "x"})
     status, error = await put(admin, PROJECT)
-    assert (status, error["message"]) == (409, "app 'web' of namespace 'shop' does not belong to the stack 'shop'")
+    problem, advice = error["message"].split("; ")
+    assert (status, problem) == (409, "app 'web' of namespace 'shop' does not belong to the stack 'shop'")
+    assert advice == "use another name or namespace, or delete that app first"
 
 
 async def test_permissions_are_those_of_the_single_operations(admin: Any, world: Any, make_client: Any) -> None:

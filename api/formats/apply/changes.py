@@ -80,6 +80,13 @@ class Misplaced(Exception):
     """The namespace of the stack has an object of another origin. The text names it."""
 
 
+def _refuse_foreign(kind: str, name: str, namespace: str, owner: Owner | None) -> Misplaced:
+    return Misplaced(
+        f"{kind} {name!r} of namespace {namespace!r} does not belong to the {owner}; "
+        f"use another name or namespace, or delete that {kind} first"
+    )
+
+
 def plan_changes(
     state: State,
     namespace: str,
@@ -126,7 +133,7 @@ def plan_changes(
         app = present.get(name)
         if app is None:
             if _find_key(state, "apps", namespace, name) in state.apps:
-                raise Misplaced(f"app {name!r} of namespace {namespace!r} does not belong to the {owner}")
+                raise _refuse_foreign("app", name, namespace, owner)
             yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
         planned = _plan_app(state, app, wanted, is_renewed=_uses(spec, renewed))
@@ -279,7 +286,7 @@ def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None
     for name, spec in wanted.jobs.items():
         job = present.get(name)
         if job is not None and owner is not None and not owner.claims(job.spec.labels, is_wanted=True):
-            raise Misplaced(f"job {name!r} of namespace {namespace!r} does not belong to the {owner}")
+            raise _refuse_foreign("job", name, namespace, owner)
         if job is not None and name in wanted.repeated:
             yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
         if job is None or name in wanted.repeated:
