@@ -174,8 +174,10 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from ssh_address_problems("repository_url", self.repository_url)
             if self.repository_secret is None:
                 yield "repository_secret", "required with an SSH address: `hivemind secret keygen` makes a deploy key"
-        else:
+        elif self.repository_url.lower().startswith("https://"):
             yield from _url_problems("repository_url", self.repository_url, ("https",))
+        else:
+            yield "repository_url", "expected a URL that begins with https://, or an SSH address such as git@HOST:PATH"
         if self.build_config.host_key:
             try:
                 parse_host_keys(self.build_config.host_key)
