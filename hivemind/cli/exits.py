@@ -32,8 +32,8 @@ _IF_UNTRUSTED = (
     " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`"
 )
 _IF_UNKNOWN_CA = (
-    "hivemind: a node's certificate is from the cluster's own CA. Log in with `hivemind login`, or set"
-    " HIVEMIND_CA_FINGERPRINT to the output of `hivemind admin ca --fingerprint` on a node"
+    "hivemind: at a node's own address, the certificate is from the cluster's CA. To trust it, log in with"
+    " `hivemind login`, or set HIVEMIND_CA_FINGERPRINT to the output of `hivemind admin ca --fingerprint` on a node"
 )
 # Not compiled here, because only errors need them, and all commands import this module.
 _SERVICE_OF_APPS = r"service '\S+' is that of (\S+): it goes with its last app"
