@@ -7,6 +7,7 @@ import gc
 import time
 from collections.abc import Mapping
 
+import outcome
 import trio
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
@@ -80,5 +81,17 @@ class _SurvivorExclusion:
             return
         if phase == "start":
             self._began_s = time.thread_time()
-        elif time.thread_time() - self._began_s > LONGEST_COLLECTION_S:
+            return
+        took_s = time.thread_time() - self._began_s
+        # An error that somebody keeps must not let collections grow without a limit.
+        if took_s > 2 * LONGEST_COLLECTION_S or (took_s > LONGEST_COLLECTION_S and not _is_error_in_use()):
             gc.freeze()
+
+
+def _is_error_in_use() -> bool:
+    """Return whether the error of a worker thread is among the survivors.
+
+    In trio, it forms a cycle with the frames of its callers, which may hold a whole old state. Collecting the excluded
+    objects now and then is no way out: that touches every page of the heap, which stalls a busy machine for seconds.
+    """
+    return any(isinstance(each, outcome.Error) for each in gc.get_referrers(outcome.Error))

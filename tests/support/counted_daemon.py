@@ -13,7 +13,7 @@ import os
 import signal
 import sys
 import traceback
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -91,6 +91,17 @@ def _shrink_buffers() -> None:
     hivemind.node.assembly.RaftConfig = small  # type: ignore[assignment, attr-defined]
 
 
+def _tune_as_after_weeks(tune: Callable[[], None]) -> None:
+    """Tune the heap, after Python has rebuilt its table of interned strings.
+
+    The table then grows once, by 2 MB. pathlib interns the parts of paths, so that would happen after about a thousand
+    containers, and look like a leak.
+    """
+    for number in range(200_000):
+        sys.intern(f"part-{number}")
+    tune()
+
+
 def _count_in_a_copy(*_: object) -> None:
     if child := os.fork():
         os.waitpid(child, 0)
@@ -118,6 +129,8 @@ if __name__ == "__main__":
         hivemind.node.engine.select_engine = _select_engine  # type: ignore[attr-defined]
     if os.environ.get("GARBAGE") == "kept":
         heap.tune_garbage_collector = gc.disable
+    else:
+        heap.tune_garbage_collector = partial(_tune_as_after_weeks, heap.tune_garbage_collector)
     if os.environ.get("BUFFERS") == "small":
         _shrink_buffers()
     signal.signal(signal.SIGUSR1, _count_in_a_copy)

@@ -52,6 +52,42 @@ print(max(visited) / heap.LONGEST_COLLECTION_S)
     assert 1 < float(printed(program)) < 1.5
 
 
+FAILING_THREAD = """
+import itertools, trio
+
+class State:
+    pass
+
+async def fail_in_thread(state):
+    try:
+        await trio.to_thread.run_sync(int, "no number")
+    except ValueError:
+        gc.collect()
+        print("excluded" if not any(each is state for each in gc.get_objects()) else "waits")
+
+async def main(times_limit):
+    heap.tune_garbage_collector()
+    gc.disable()
+    heap.time = types.SimpleNamespace(thread_time=itertools.count(0, times_limit * heap.LONGEST_COLLECTION_S).__next__)
+    state = State()
+    alive = weakref.ref(state)
+    await fail_in_thread(state)
+    del state
+    while alive() is not None and any(each is alive() for each in gc.get_objects()):
+        await trio.to_thread.run_sync(int)  # The worker thread holds its last error until it has ended that job.
+        gc.collect()
+    print("freed" if alive() is None else "kept")
+"""
+
+
+def test_the_error_of_a_thread_does_not_keep_the_frames_of_its_callers() -> None:
+    assert printed(FAILING_THREAD + "trio.run(main, 1.5)").split() == ["waits", "freed"]
+
+
+def test_the_error_of_a_thread_does_not_let_collections_grow_without_a_limit() -> None:
+    assert printed(FAILING_THREAD + "trio.run(main, 2.5)").split()[0] == "excluded"
+
+
 def test_collections_do_not_disturb_a_thread_that_fills_a_tuple() -> None:
     """The survivors were once counted in a list, whose reference kept CPython from resizing such a tuple."""
     program = """
