@@ -31,7 +31,8 @@ async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
     made = await hivemind(*DEPLOY, *first, "--variable", "A=1", "--variable", "B=", "--commit-status", "gitea")
     assert (made.exit_code, "pipeline webhook shop -n shop" in made.stderr) == (0, True), made.stderr
     changed = await hivemind(*DEPLOY, "--branch", "live", "--secret-variable", "A=token", "--webhook", "-o", "json")
-    assert (changed.stderr, get_pipeline(world).hook in json.loads(changed.stdout)["webhook"]["url"]) == ("", True)
+    assert get_pipeline(world).hook in json.loads(changed.stdout)["webhook"]["url"]
+    assert "does not hear of pushes" not in changed.stderr
     assert (await hivemind("pipeline", "update", "shop/shop", "--schedule", "@daily")).exit_code == 0
     spec = get_pipeline(world).spec
     assert (spec.branch, spec.repository_secret, spec.status_config.type) == ("live", "token", "gitea")
@@ -76,3 +77,17 @@ async def test_lists_show_the_commit_and_the_drift(world: Any, hivemind: Any) ->
     assert (await hivemind("stack", "detach", "shop")).exit_code == 0
     assert (await hivemind("stack", "ls")).stdout.split()[:5] == ["NAME", "STATUS", "RUNNING", "APPS", "UPDATED"]
     assert "follows no repository" in (await hivemind("stack", "history", "shop")).stderr
+
+
+async def test_a_repeated_deploy_says_that_it_has_ended_the_earlier_webhook(hivemind: Any) -> None:
+    command = (*DEPLOY, "--repository", URL, "--webhook")
+    first, second = [await hivemind(*command, HIVEMIND_SERVER="https://hive.test") for _ in range(2)]
+    assert (first.exit_code, first.stderr, second.exit_code) == (0, "", 0)
+    assert "the earlier webhook no longer works" in second.stderr
+
+
+async def test_a_webhook_that_is_made_on_a_node_says_that_its_address_is_local(hivemind: Any) -> None:
+    for command in ((*DEPLOY, "--repository", URL, "--webhook"), ("pipeline", "webhook", "shop/shop")):
+        made = await hivemind(*command)
+        assert "http://127.0.0.1:4483/api/cicd/webhooks/" in made.stdout
+        assert "replace http://127.0.0.1:4483 by" in made.stderr

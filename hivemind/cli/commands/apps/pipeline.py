@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.cli.connection.link import are_local
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
@@ -19,6 +20,7 @@ from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -218,9 +220,16 @@ add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pi
 @pass_session
 def webhook(session: Session, name: str) -> None:
     """Create a webhook, which starts a run after each push. An earlier one of the pipeline ends."""
+    show(session.output, create_webhook(session, name))
+
+
+def create_webhook(session: Session, name: str) -> dict[str, Any]:
+    """Give a pipeline a new webhook, and return the API's answer with the whole `url`."""
     answer = session.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
-    answer["url"] = session.servers[0].rstrip("/") + answer["path"]
-    show(session.output, answer)
+    server = session.servers[0].rstrip("/")
+    if are_local([server]):
+        print_remark(f"note: in the webhook's URL, replace {server} by the address at which git servers reach the API")
+    return {**answer, "url": server + answer["path"]}
 
 
 def _make_path(name: str, run_id: str = "") -> str:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.apps.pipeline import follow_run
+from hivemind.cli.commands.apps.pipeline import create_webhook, follow_run
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
@@ -137,15 +137,16 @@ def deploy_from_repository(
     before = own.ask(lambda client: _fetch_settings(client, name))
     body = make_body(before, files, profiles, options)
     answer = session.ask(lambda client: client.put(f"{path}/source", body))
+    source = session.ask(lambda client: client.get(path))["source"]
     if options["webhook"]:
-        hook = own.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
-        url = session.servers[0].rstrip("/") + hook["path"]
-        answer["webhook"] = {"url": url, "secret": hook["secret"], "signing_token": hook["signing_token"]}
+        hook = create_webhook(own, name)
+        answer["webhook"] = {key: hook[key] for key in ("url", "secret", "signing_token")}
+        if source["has_webhook"]:
+            warn("the earlier webhook no longer works: enter the new URL and secret in the repository's settings")
         if session.output == "table":
             # Before the run, because the secret is shown only once.
             show("table", {"webhook": answer.pop("webhook")})
-    source = session.ask(lambda client: client.get(path))["source"]
-    if not (source["has_webhook"] or source["poll_interval"]):
+    elif not (source["has_webhook"] or source["poll_interval"]):
         print_remark(
             f"note: the cluster does not hear of pushes yet: `hivemind pipeline webhook {name} -n {name}` prints a"
             " webhook for the repository's settings, or give --poll-interval"
