@@ -134,7 +134,10 @@ class Confirmation:
     def _find_stream(self) -> WalStream | None:
         state = self._deps.get_state()
         stream = find_stream(state, state.databases[self._app]) if self._app in state.databases else None
-        return None if stream is None or stream.id == self._ended else stream
+        if stream is None or stream.id == self._ended:
+            return None
+        # After a failover, the former server runs on for a moment. Its WAL must not get into its successor's stream.
+        return stream if state.volume_groups[stream.group].writer == self._deps.node_id else None
 
     def _waits(self) -> bool:
         """Whether commits are to wait while no mirror confirms them."""

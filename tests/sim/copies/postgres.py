@@ -252,6 +252,7 @@ class DatabaseMachine(Machine):
         stream = self._find_own_stream(member)
         if stream is None or stream.id != stream_id or find_group(member.state, "data").failover is not None:
             raise VolumeUnreachable("it does not know of this stream, or the writer counts as lost")
+        assert server.machine.name == find_group(member.state, "data").writer, "a former writer feeds the stream"
         if resumes and stream_id not in self.folders:
             raise VolumeUnreachable("it has lost the WAL that it had")
         await trio.sleep(self.start_s)

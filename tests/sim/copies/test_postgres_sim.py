@@ -147,6 +147,11 @@ def test_no_acknowledged_commit_is_lost(monkeypatch, history):
     assert seen["confirmed commits"] > seen["commits alone"] > 0
 
 
+def test_a_former_writer_does_not_feed_the_stream_of_its_successor(monkeypatch):
+    """In this history, it hears of that stream while its server still runs."""
+    assert run_seeds([826], monkeypatch, DatabaseWorld.run)["failover, ordered: False"]
+
+
 @pytest.mark.parametrize("runs", [4, pytest.param(300, marks=pytest.mark.soak)])
 def test_a_confirmed_database_needs_no_person_after_the_loss_of_its_writer(monkeypatch, runs):
     assert run_seeds(range(runs), monkeypatch, DatabaseWorld.run_loss_of_writer)["failover, ordered: False"] == runs
