@@ -121,6 +121,7 @@ class Machine:
         self._nursery = nursery
         self._rate = network.rng.uniform(0.99, 1.01)
         self._numbers = count(1)
+        self._agent_pause = trio.CancelScope()
 
     # -- faults
 
@@ -151,6 +152,8 @@ class Machine:
         self.has_failed_pool = has_failed
         if has_failed:
             self.containers = {key: each for key, each in self.containers.items() if not each.writes}
+            # A real agent hears of that from its engine, also if the cluster's state never changes.
+            self._agent_pause.cancel()
         self._network.changed.notify()
 
     def require_pool(self):
@@ -272,13 +275,13 @@ class Machine:
     async def _run_agent(self, member):
         await member.caught_up.wait()
         while True:
-            index, pause_s = member.index, math.inf
+            index, pause_s, self._agent_pause = member.index, math.inf, trio.CancelScope()
             await self.wait_awake()
             try:
                 await self._follow_tasks(member)
             except (ConsensusError, NetworkNotReady, VolumeError):
                 pause_s = 0.5
-            with trio.move_on_after(pause_s):
+            with trio.move_on_after(pause_s), self._agent_pause:
                 await member.watch.wait_past(index)
 
     async def _follow_tasks(self, member):
