@@ -30,9 +30,9 @@ async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
     first = ("--repository", URL, "--repository-secret", "token", "--path", "deploy", "-f", "prod.yaml")
     made = await hivemind(*DEPLOY, *first, "--variable", "A=1", "--variable", "B=", "--commit-status", "gitea")
     assert (made.exit_code, "pipeline webhook shop -n shop" in made.stderr) == (0, True), made.stderr
-    changed = await hivemind(*DEPLOY, "--branch", "live", "--secret-variable", "A=token", "--webhook", "-o", "json")
-    assert get_pipeline(world).hook in json.loads(changed.stdout)["webhook"]["url"]
-    assert "does not hear of pushes" not in changed.stderr
+    second = ("--branch", "live", "--secret-variable", "A=token", "--webhook", "-o", "json")
+    changed = await hivemind(*DEPLOY, *second, HIVEMIND_SERVER="https://hive.test")
+    assert (changed.stderr, get_pipeline(world).hook in json.loads(changed.stdout)["webhook"]["url"]) == ("", True)
     assert (await hivemind("pipeline", "update", "shop/shop", "--schedule", "@daily")).exit_code == 0
     spec = get_pipeline(world).spec
     assert (spec.branch, spec.repository_secret, spec.status_config.type) == ("live", "token", "gitea")
