@@ -109,12 +109,15 @@ class Receivers:
         state, stream = self._get_state(), self._find_own_stream(request.app)
         if stream is None or stream.id != request.stream or request.task_id not in state.tasks:
             raise VolumeBusy("it does not know of this stream")
-        database, spec = state.databases[request.app], state.resolve_spec(state.tasks[request.task_id])
+        database, task = state.databases[request.app], state.tasks[request.task_id]
         group = find_data_group(state, database)
         assert group is not None
         assert database.data is not None
         if group.failover is not None:
             raise VolumeBusy(f"node {group.writer} counts as lost")
+        if task.node_id != group.writer:
+            # The WAL of a former writer would replace commits that its successor has acknowledged.
+            raise VolumeBusy(f"node {group.writer} writes the data, and this server is on node {task.node_id}")
         about = _Folder(
             app=request.app,
             key=group.keys[database.data.volume],
@@ -125,7 +128,7 @@ class Receivers:
         async with self._lock(stream.id):
             with _translate_errors():
                 await trio.to_thread.run_sync(self._prepare_folder, stream.id, about, request.resumes)
-                await self._connect(request, spec)
+                await self._connect(request, state.resolve_spec(task))
 
     def _prepare_folder(self, stream_id: str, about: _Folder, resumes: bool) -> None:
         folder = self._root / stream_id

@@ -80,9 +80,9 @@ class Site(Feed):
     def describe_data(self, major=15):
         return DataFacts(volume="data", major=major, line=self.live.line, superuser="postgres")
 
-    def arrange(self, *mirrors):
+    def arrange(self, *mirrors, writer="n1"):
         known = {} if self.group is None else {self.group.id: self.group.epoch}
-        self.accepted(c.ArrangeGroups("n1", known, (GroupPlan(("data",), mirrors, ""),)))
+        self.accepted(c.ArrangeGroups(writer, known, (GroupPlan(("data",), mirrors, ""),)))
         self.accepted(c.ReportFence(self.group.id, self.group.epoch))
         self.accepted(*(c.ReportMirror(self.group.id, self.group.epoch, node_id) for node_id in mirrors))
 
@@ -140,8 +140,7 @@ class Site(Feed):
         return copy_id(engine_name)
 
 
-@pytest.fixture
-def site():
+def make_site():
     """A database of version 15 runs on n1, with current mirrors on n2 and n3, and without a stream."""
     site = Site()
     site.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=VolumePolicy(volume="", copies=3)))
@@ -152,6 +151,11 @@ def site():
     site.arrange("n2", "n3")
     site.accepted(c.ReportDatabase("db", "n1", site.describe_data()))
     return site
+
+
+@pytest.fixture
+def site():
+    return make_site()
 
 
 @pytest.mark.parametrize(

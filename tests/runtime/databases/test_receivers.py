@@ -1,0 +1,53 @@
+"""A mirror receives WAL only from the server on the node that writes."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from runtime.databases.receivers import Receivers
+from runtime.databases.services import ReceiveRequest
+from runtime.volumes.results import VolumeBusy, VolumeNotHere
+from tests.consensus.apply.test_database import make_site
+
+
+async def resume(state, root, task_id):
+    """Ask the mirror to go on with its stream. It has no WAL, so a request that it admits ends with VolumeNotHere."""
+    stream = state.databases["db"].stream
+    request = ReceiveRequest(
+        app="db",
+        stream=stream.id,
+        task_id=task_id,
+        address="10.0.0.2",
+        port=5432,
+        password="password",
+        segment_bytes=1024,
+        resumes=True,
+    )
+    await Receivers(stream.node_id, root, lambda: state, helpers=None, store=None).receive(request)
+
+
+async def test_a_server_on_another_node_is_refused(tmp_path):
+    site = make_site()
+    site.confirm("n2")
+    [task] = site.state.tasks.values()
+    with pytest.raises(VolumeNotHere, match="has lost the WAL"):
+        await resume(site.state, tmp_path, task.id)
+
+    moved = replace(site.state, tasks=site.state.tasks.set(task.id, replace(task, node_id="n3")))
+    with pytest.raises(VolumeBusy, match="node n1 writes"):
+        await resume(moved, tmp_path, task.id)
+
+
+async def test_a_former_writer_is_refused_during_and_after_a_failover(tmp_path):
+    site = make_site()
+    site.confirm("n2")
+    [former] = site.state.tasks
+    site.lose_writer()
+    with pytest.raises(VolumeBusy, match="n1 counts as lost"):
+        await resume(site.state, tmp_path, former)
+
+    site.accepted(site.make_failover("n2"))
+    site.arrange("n3", writer="n2")
+    site.accepted(c.OpenWalStream("db", "n2", "n3"))
+    with pytest.raises(VolumeBusy, match="does not know of this stream"):
+        await resume(site.state, tmp_path, former)
