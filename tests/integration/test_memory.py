@@ -7,7 +7,9 @@ import os
 import statistics
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -116,6 +118,22 @@ def test_cycles_with_new_names_leave_nothing_behind(
             wait_level(node, first, second)
 
 
+def measure_least_memory(processes: list[psutil.Process], work: Callable[[], None]) -> list[int]:
+    """Return the least private memory that each process has had during `work`, in bytes.
+
+    A leak raises that floor. A single reading also has the free pages since the heap's last trim, up to 4 MB. The pages
+    of files are left out, because the kernel may drop them at any time, which would hide a leak.
+    """
+    readings = []
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(work)
+        while not readings or not working.done():
+            wait([working], timeout=0.5)
+            readings.append([each.rss - each.shared for each in (process.memory_info() for process in processes)])
+        working.result()
+    return [min(own) for own in zip(*readings, strict=True)]
+
+
 @pytest.mark.soak
 @pytest.mark.timeout(4 * 3600)
 @pytest.mark.parametrize("engine", ENGINES)
@@ -132,12 +150,11 @@ def test_resident_memory_is_level(
         processes = [psutil.Process(node.pid) for node in cluster.nodes]
         own: dict[int, list[int]] = {}
         for done in range(step, cycles + 1, step):
-            run_cycles(cluster, app_cycle, range(done - step, done), at_once=25)
-            memories = [process.memory_info() for process in processes]
-            # The kernel may drop the pages of files at any time, which would hide a leak.
-            own[done] = [each.rss - each.shared for each in memories]
-            line = f"after {done} cycles: {', '.join(f'{each.rss / 1e6:.1f}' for each in memories)} MB resident"
-            print(line, flush=True)
+            work = partial(run_cycles, cluster, app_cycle, range(done - step, done), at_once=25)
+            own[done] = measure_least_memory(processes, work)
+            resident = ", ".join(f"{process.memory_info().rss / 1e6:.1f}" for process in processes)
+            line = f"after {done} cycles: {resident} MB resident"
+            print(f"{line}; private, at least: {', '.join(f'{each / 1e6:.2f}' for each in own[done])}", flush=True)
             if done % 500 == 0:
                 figure(line)
         garbage = [Counter(take_census(node).garbage).most_common(5) for node in cluster.nodes]
