@@ -63,5 +63,6 @@ class Nft:
             command, stdin=stdin.encode(), capture_stdout=True, capture_stderr=True, check=False
         )
         if done.returncode != 0:
-            raise NftError(done.stderr.decode(errors="replace").strip()[:500])
+            said = done.stderr.decode(errors="replace").strip()[:500]
+            raise NftError(said or f"{command[0]} failed with status {done.returncode}")
         return done.stdout.decode()
