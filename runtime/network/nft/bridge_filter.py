@@ -96,10 +96,24 @@ class BridgeFilter:
         self._folder = links / bridge
         self._enable_hairpin = enable_hairpin
         self._known_ports: frozenset[str] | None = None
+        self._index: str | None = None
 
     @property
     def exists(self) -> bool:
-        return self._folder.exists()
+        """Whether the last `refresh` has found the bridge."""
+        return self._index is not None
+
+    def refresh(self) -> bool:
+        """Looks for the bridge. Returns whether it was created, removed or replaced since the last call."""
+        try:
+            index = (self._folder / "ifindex").read_text()
+        except OSError:
+            # A link that is being removed still has its folder, and answers with EINVAL or ENODEV.
+            index = None
+        if index == self._index:
+            return False
+        self._index, self._known_ports = index, None
+        return True
 
     async def ensure(self, *, check_all: bool) -> str | None:
         """Configures new ports; with `check_all` all ports and the bridge itself, since other programs may have changed

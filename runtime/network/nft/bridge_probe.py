@@ -77,6 +77,7 @@ def probe(bridge: str, family: Family = IPV4) -> str | None:
 def _send_through(bridge: str, family: Family) -> set[int]:
     """The ports that packets have reached. Raises OSError."""
     with ExitStack() as cleanup:
+        index = socket.if_nametoindex(bridge)
         client, server = _ADDRESSES[family]
         ports = [*_DROPPING, _CONTROL_PORT]
         kinds = [(socket.SOCK_DGRAM, 0), *((socket.SOCK_STREAM, 0) for _ in ports)]
@@ -109,17 +110,21 @@ def _send_through(bridge: str, family: Family) -> set[int]:
         steps = (udp, partial(send_datagrams, _CONTROL_PORT)), (udp, partial(send_datagrams, *ports)), (tcp, send_syns)
         passed = set[int]()
         for receiver, send in steps:
-            arrived = _send_until_control(send, receiver, end_s)
+            arrived = _send_until_control(send, receiver, index, end_s)
             if _CONTROL_PORT not in arrived:
                 return set()
             passed |= arrived
         return passed
 
 
-def _send_until_control(send: Callable[[], None], receiver: socket.socket, end_s: float) -> set[int]:
-    """Calls `send` until the raw socket has a packet to the control port, or until `end_s`. Returns the ports seen."""
+def _send_until_control(send: Callable[[], None], receiver: socket.socket, bridge: int, end_s: float) -> set[int]:
+    """Calls `send` until the raw socket has a packet to the control port, or until `end_s`. Returns the ports seen.
+
+    Raises OSError as soon as the link with the index `bridge` is gone.
+    """
     arrived = set[int]()
     while _CONTROL_PORT not in arrived and time.monotonic() < end_s:
+        socket.if_indextoname(bridge)
         send()
         select.select([receiver], [], [], _RESEND_S)
         with suppress(BlockingIOError):

@@ -200,6 +200,7 @@ class PacketRules:
             self._changed = trio.Event()
             this_round, self._next_round = self._next_round, trio.Event()
             is_awaited, self._is_awaited = self._is_awaited, False
+            self._bridge.refresh()
             try:
                 if is_awaited:
                     await self._check_tables()
@@ -254,12 +255,17 @@ class PacketRules:
         check_all = check_all or trio.current_time() >= self._next_bridge_check_s
         if check_all:
             self._next_bridge_check_s = trio.current_time() + self._config.host_check_s
-        problem = await self._bridge.ensure(check_all=check_all)
-        if problem is None and self._in_kernel is not None:
-            problem = await self._proof.check(has_ipv6=local_subnet6(self._fsm.state, self._node_id) is not None)
-            if self._compiler.is_bridge_filtered is not (problem is None):
-                self._compiler.is_bridge_filtered = problem is None
-                self._changed.set()
+        while True:
+            problem = await self._bridge.ensure(check_all=check_all)
+            is_probed = problem is None and self._in_kernel is not None
+            if is_probed:
+                problem = await self._proof.check(has_ipv6=local_subnet6(self._fsm.state, self._node_id) is not None)
+            # The engine replaces the bridge for a new cluster or subnet. What the old one showed does not count.
+            if not self._bridge.refresh():
+                break
+        if is_probed and self._compiler.is_bridge_filtered is not (problem is None):
+            self._compiler.is_bridge_filtered = problem is None
+            self._changed.set()
         return problem
 
     async def remove(self) -> None:

@@ -46,20 +46,23 @@ class _Kernel:
         await trio.sleep_forever()
 
 
-def _rules(kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any = None, **fields: Any) -> PacketRules:
-    feed = feed or overlay_cluster()
-    serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, **fields)
-    mesh: Any = SimpleNamespace(
+def idle_mesh() -> Any:
+    return SimpleNamespace(
         has_ipv6=False,
         proxied={},
         taken=frozenset(),
         proxied_changed=trio.sleep_forever,
         taken_changed=trio.sleep_forever,
     )
+
+
+def _rules(kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any = None, **fields: Any) -> PacketRules:
+    feed = feed or overlay_cluster()
+    serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, **fields)
     return PacketRules(
         node_id="n1",
         fsm=feed.fsm,
-        mesh=mesh,
+        mesh=idle_mesh(),
         bridge="none",
         caught_up=caught_up.wait,
         drained=drained,

@@ -1,0 +1,85 @@
+"""The engine replaces a bridge that an earlier cluster has left, while the packet rules may be probing it."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import shlex
+import subprocess
+import sys
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+import trio
+
+from runtime.network.nft import bridge_probe, traffic_log
+from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from tests.runtime.network.nft.overlay_state import overlay_cluster
+from tests.runtime.network.nft.test_bridge_probe import sh
+from tests.runtime.network.nft.test_driver import idle_mesh
+from tests.runtime.network.nft.test_large_rulesets import needs_kernel
+
+ADD, DELETE = "ip link add name br0 type bridge; ip link set dev br0 up", "ip link delete dev br0"
+STEPS = ("load_module", "_read_mtu", "_request", "_apply", "_send_until_control")
+
+
+def disturb_step(number, script):
+    """Runs `script` before step `number` of the first check of a bridge. Returns False if it has fewer steps."""
+    steps, conditions = itertools.count(), Mock()
+
+    def disturbed(work):
+        def step(*arguments):
+            if next(steps) == number:
+                # Some steps run in a namespace of the probe.
+                sh(f"nsenter --target {os.getpid()} --net sh -ec {shlex.quote(script)}")
+            return work(*arguments)
+
+        return step
+
+    async def check():
+        rules = PacketRules(
+            node_id="n1",
+            fsm=overlay_cluster().fsm,
+            mesh=idle_mesh(),
+            bridge="br0",
+            caught_up=trio.lowlevel.checkpoint,
+            conditions=conditions,
+            config=PacketRulesConfig(table_check_s=0.01),
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(rules.run)
+            while not conditions.method_calls:
+                if rules.problem == "there is no bridge br0 yet":
+                    sh(f"ip link show dev br0 || {{ {ADD}; }}")
+                await trio.sleep(0.01)
+            nursery.cancel_scope.cancel()
+
+    sh(ADD)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(traffic_log, "follow", AsyncMock())
+        # A probe that waits for its packets on a bridge that is gone would outlast the test.
+        patch.setattr(bridge_probe, "_LONGEST_S", 3600.0)
+        for name in STEPS:
+            patch.setattr(bridge_probe, name, disturbed(getattr(bridge_probe, name)))
+        trio.run(check)
+    assert not conditions.set.called, (number, conditions.set.call_args)
+    assert sh("cat /sys/class/net/br0/bridge/nf_call_iptables") == "1\n", f"{number}: the old bridge's proof counted"
+    assert "hmprobe" not in sh("ip link; nft list tables")
+    sh(DELETE)
+    return next(steps) > number
+
+
+def disturb_each_step(script):
+    # Rules then apply only on a bridge whose own switch the driver has set.
+    sh("echo 0 > /proc/sys/net/bridge/bridge-nf-call-iptables")
+    count = next(number for number in itertools.count() if not disturb_step(number, script))
+    assert count > len(STEPS)
+
+
+@needs_kernel
+@pytest.mark.parametrize("script", [DELETE, f"{DELETE}; {ADD}"], ids=["removed", "replaced"])
+def test_only_the_present_bridge_decides_whether_a_node_isolates(script):
+    alone = ["unshare", "--net", "--mount", "sh", "-c", 'mount -t sysfs sysfs /sys && exec "$0" -c "$1"']
+    program = f"import {__name__} as test; test.disturb_each_step({script!r})"
+    done = subprocess.run([*alone, sys.executable, program], capture_output=True, text=True, check=False, timeout=120)
+    assert done.returncode == 0, done.stderr
