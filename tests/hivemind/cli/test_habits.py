@@ -16,6 +16,7 @@ import trio
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
+from consensus.commands import ReportTasks
 from hivemind.cli.compat.commands import ANSWERS, MEANINGS, translate_habit
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.compat.kubectl import translate_kubectl
@@ -191,6 +192,27 @@ async def test_a_volume_of_an_app_in_use_is_not_waited_for(world: Any, hivemind:
     assert (await hivemind("run", "-d", "--name", "db", "-v", "data:/data", "postgres")).exit_code == 0
     result = await hivemind("volume", "rm", "data")
     assert (result.exit_code, "is used by" in result.stderr) == (Exit.CONFLICT, True), result.output
+
+
+@pytest.mark.parametrize("requests", range(10))
+async def test_a_volume_goes_after_its_app_whenever_the_container_ends(world, bridge, hivemind, monkeypatch, requests):
+    """The container ends after so many requests of `volume rm`."""
+
+    async def ask_after_the_end(*arguments):
+        if len(bridge.answers) == requests:
+            await world.propose(ReportTasks(node_id="node-1", removed=tasks))
+        return await ask(*arguments)
+
+    assert (await hivemind("run", "-d", "--name", "db", "-v", "data:/data", "postgres")).exit_code == 0
+    tasks, ask = list(world.fsm.state.tasks), bridge._ask
+    await world.run(tasks)
+    assert (await hivemind("rm", "db")).exit_code == 0
+    assert list(world.fsm.state.tasks) == tasks
+    bridge.answers.clear()
+    monkeypatch.setattr(bridge, "_ask", ask_after_the_end)
+    monkeypatch.setattr("hivemind.cli.commands.volumes.volume._PAUSE_S", 0.0)
+    result = await hivemind("volume", "rm", "data")
+    assert (result.exit_code, dict(world.fsm.state.volumes)) == (0, {}), result.output
 
 
 async def test_flags_of_all_commands_stand_anywhere(world: Any, hivemind: Hivemind) -> None:

@@ -167,19 +167,27 @@ def create(session: Session, name: str, kind: str, labels: Sequence[str], **opti
 @add_yes_option
 @pass_session
 def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> None:
-    """Delete volumes and their contents. That cannot be undone."""
+    """Delete volumes and their contents. That cannot be undone.
+
+    It waits up to 30 s for the containers of a deleted app to stop.
+    """
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path, body = f"/volumes/{path_part(name)}", {"name": name, "force": force}
         if may_ask(yes=yes or force):
             await _confirm_deletion(client, path)
-        end_s = time.monotonic() + _LONGEST_STOP_S
+        end_s, had_users = time.monotonic() + _LONGEST_STOP_S, True
         while True:
             try:
                 return await change_own(client, path, lambda: client.post("/volumes/delete", body))
             except ApiError as error:
-                if error.status != 409 or time.monotonic() > end_s or not await _is_released(client, path):
+                if error.status != 409 or time.monotonic() > end_s:
                     raise
+                # The last user may have ended since the refusal, so a volume without users gets one more attempt.
+                users = (await client.get(path))["used_by"]
+                if not (users or had_users) or await _has_app(client, users):
+                    raise
+            had_users = bool(users)
             await client._pause(_PAUSE_S)
 
     run_for_each(session, name, work)
@@ -200,10 +208,9 @@ async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
     return None
 
 
-async def _is_released(client: AsyncRequests, path: str) -> bool:
-    """Return whether only containers of deleted apps use the volume, which still stop, as after ``rm web``."""
-    users = (await client.get(path))["used_by"]
-    for container in users:
+async def _has_app(client: AsyncRequests, containers: Sequence[str]) -> bool:
+    """Return whether the app of any of the containers still exists. After ``rm web``, its containers only stop."""
+    for container in containers:
         try:
             found = await client.get(f"/containers/{path_part(container)}")
             await client.get(f"/apps/{path_part(found['app'])}", namespace=found["namespace"])
@@ -211,8 +218,8 @@ async def _is_released(client: AsyncRequests, path: str) -> bool:
             if error.status != 404:
                 raise
         else:
-            return False
-    return bool(users)
+            return True
+    return False
 
 
 add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show the disk usage of a volume, and its node.")
