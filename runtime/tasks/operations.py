@@ -30,7 +30,6 @@ from runtime.engine.errors import (
 )
 from runtime.logs.kept_logs import KeptLogs
 from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
-from runtime.tasks.container_exit import ended
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
 from runtime.tasks.fences import Fences
@@ -238,12 +237,7 @@ class Operations:
                     await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
                 await self._engine.start(engine_id)
             case Inspect(_, engine_id):
-                container = await self._engine.inspect(engine_id)
-                if ended(container):
-                    # An engine that shuts down stops its containers first, and can still answer that they exited.
-                    # The ping then fails, so that this exit does not count as the container's own.
-                    await self._engine.ping()
-                return container
+                return await self._engine.inspect(engine_id)
             case Stop(_, engine_id, grace_s):
                 await self._engine.stop(engine_id, grace_s=grace_s)
             case Remove():

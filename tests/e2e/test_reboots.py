@@ -17,6 +17,7 @@ from tests.lab.debian import Machine
 from tests.support.cluster import API_PORT, PROGRAM, clean_environment
 from tests.support.constant_requests import Requests
 from tests.support.images import write_busybox_archive
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -58,3 +59,22 @@ def test_a_lone_machine_reboots_only_with_a_gap_and_keeps_its_data(tmp_path: Pat
         assert (reboot(machine, tmp_path, "--all", "--accept-gap"), machine.boots) == (0, 2)
         starts = machine.shell("docker exec $(docker ps -q --filter label=hivemind.app=db) cat /data/starts")
         assert starts.split() == ["started"] * 2
+
+
+def test_a_service_without_a_restart_policy_returns_after_systemctl_restart_docker(tmp_path: Path) -> None:
+    """systemd keeps Docker's socket open meanwhile, so no request of the daemon fails."""
+    with open_cluster(1, pack_checkout(tmp_path), docker=True) as lab:
+        machine, archive = lab.machine(1), write_busybox_archive(tmp_path)
+        machine.copy(archive, "/root")
+        machine.shell(f"docker load -i {archive.name}")
+        serve = "sh -c 'trap \"exit 0\" TERM; echo started >> /data/starts; while :; do sleep 0.1; done'"
+        machine.shell(f"hivemind run --name web --restart no -v data:/data busybox:local {serve}")
+
+        def wait_for_start(number: int) -> None:
+            count = "hivemind exec web -- cat /data/starts | grep -c started"
+            wait_until(lambda: machine.shell(count, check=False).strip() == str(number), 60, f"start {number}")
+
+        wait_for_start(1)
+        for number in (2, 3):
+            machine.shell("systemctl restart docker")
+            wait_for_start(number)

@@ -109,7 +109,6 @@ class DockerEngine:
         self._images = EngineImages(docker)
         # An engine at another address is on another machine. Containers are connected to by IPv4 only.
         self._engine_address = urlsplit(docker.docker_host).hostname or ("127.0.0.1" if ":" in address else address)
-        self._engine_started_s: float | None = None
         self._sees_processes = False
 
     @property
@@ -230,9 +229,32 @@ class DockerEngine:
             await self._docker.containers.container(engine_id).delete(force=force, v=volumes)
 
     async def inspect(self, engine_id: str) -> ContainerState:
+        (state,) = await self._mark_interrupted([await self._inspect(engine_id)])
+        return state
+
+    async def _mark_interrupted(self, states: Sequence[ContainerState]) -> Sequence[ContainerState]:
+        """Sets `interrupted` in states that were read before this call. Raises EngineError.
+
+        An engine that shuts down stops its containers first, and still answers on its old connections that they exited.
+        A ping then fails or, where systemd keeps the socket open, waits for the next engine. So only a start time that
+        is read after the ping tells such an exit from the container's own.
+        """
+        if all(state.finished_at_s is None for state in states):
+            return states
+        await self.ping()
+        with translated({}):
+            started_s = await self._fetch_start_time()
+        if started_s is None:
+            return states
+        return [
+            replace(state, interrupted=state.finished_at_s is not None and state.finished_at_s < started_s)
+            for state in states
+        ]
+
+    async def _inspect(self, engine_id: str) -> ContainerState:
         with translated(CONTAINER_ERRORS):
             document = await self._docker.containers.container(engine_id).show()
-            state = container_state(document, self._engine_address, engine_started_s=self._engine_started_s)
+            state = container_state(document, self._engine_address)
         if state.status == "exited" and self._placer.cannot_start(document):
             # The agent replaces a dead container.
             return replace(state, status="dead")
@@ -242,7 +264,7 @@ class DockerEngine:
         if state.network_of is None or state.status != "running":
             return state
         try:
-            holder = await self.inspect(state.network_of)
+            holder = await self._inspect(state.network_of)
         except ContainerNotFound:
             return state
         return replace(state, address=holder.address, address6=holder.address6, port_map=holder.port_map)
@@ -258,7 +280,7 @@ class DockerEngine:
         async def inspect(engine_id: str) -> None:
             async with limiter:
                 try:
-                    states[engine_id] = await self.inspect(engine_id)
+                    states[engine_id] = await self._inspect(engine_id)
                 except ContainerNotFound:
                     return  # removed between the list and now
                 except EngineError as error:
@@ -270,7 +292,7 @@ class DockerEngine:
                     tasks.start_soon(inspect, container.id)
         for error in failures.values():
             raise error
-        return [states[container.id] for container in listed if container.id in states]
+        return await self._mark_interrupted([states[container.id] for container in listed if container.id in states])
 
     @asynccontextmanager
     async def events(self, labels: Mapping[str, str]) -> AsyncIterator[AsyncIterator[EngineEvent]]:
@@ -284,7 +306,6 @@ class DockerEngine:
             self._data_root = data_root(info)
             await self._placer.follow(info)
             since = f"{now_s:.6f}"
-            self._engine_started_s = await self._fetch_start_time()
             async with self._docker.events.subscribe(since=since, filters=filters) as subscriber:
                 yield _EventIterator(subscriber)
 
@@ -295,7 +316,7 @@ class DockerEngine:
         after it has stopped the containers that had kept running.
         """
         try:
-            return network_created_s(await (await self._docker.networks.get("bridge")).show())
+            return network_created_s(await self._docker.networks.inspect("bridge"))
         except DockerConnectionError:
             raise
         except DockerError:

@@ -301,14 +301,11 @@ def stop_timeout_s(document: Mapping[str, Any]) -> int:
     return _DEFAULT_STOP_TIMEOUT_S if seconds is None else seconds
 
 
-def container_state(
-    document: Mapping[str, Any], engine_address: str, *, engine_started_s: float | None = None
-) -> ContainerState:
+def container_state(document: Mapping[str, Any], engine_address: str) -> ContainerState:
     """The state of a container, from GET /containers/{id}/json.
 
     Args:
         engine_address: the address of containers on the host's network.
-        engine_started_s: the engine's latest start in Unix seconds; None if unknown.
     """
     container = decoded(Container, document)
     state, config = container.state, container.config
@@ -329,7 +326,6 @@ def container_state(
         oom_killed=state.oom_killed,
         started_at_s=_unix_seconds(state.started_at),
         finished_at_s=finished_at_s,
-        interrupted=finished_at_s is not None and engine_started_s is not None and finished_at_s < engine_started_s,
         address=address,
         address6=_address6(container) if address else None,
         port_map={port: port for port in ports} if address else {},

@@ -211,9 +211,7 @@ def test_events_until_the_connection_breaks(fake: FakeEngine, run: Any) -> None:
     )
     event += b"\n"
     pieces = (event[:20], event[20:] + event[:7], event[7:])
-    bridge = whole(b"200 OK", b'{"Id":"b1","Created":"2026-01-02T03:04:05Z"}')
-    begin = [now, bridge, bridge]
-    fake.answers = [*begin, chunked(*pieces, end=False), *begin, chunked(*pieces)]
+    fake.answers = [now, chunked(*pieces, end=False), now, chunked(*pieces)]
 
     async def main() -> None:
         engine = DockerEngine(Docker(fake.url))

@@ -1,0 +1,53 @@
+"""Exits during a restart of Docker. Under systemd, docker.socket stays open: requests wait, and none of them fails."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from runtime.engine.docker.engine import DockerEngine
+from runtime.engine.docker_api import Docker
+from runtime.engine.errors import EngineUnavailable
+from tests.runtime.engine.docker_api.test_connection import fake, whole
+
+__all__ = ["fake"]
+BEFORE, EXIT, AFTER = (f"2026-01-02T03:04:0{second}Z" for second in (1, 2, 3))
+EXITED = {
+    "Id": "c1",
+    "Name": "/web",
+    "Config": {"Image": "web"},
+    "Created": BEFORE,
+    "State": {"Status": "exited", "ExitCode": 0, "FinishedAt": EXIT},
+}
+
+
+def answer(*documents):
+    return [whole(b"200 OK", json.dumps(each).encode()) for each in documents]
+
+
+@pytest.fixture(params=["inspect", "list"])
+def look(request, fake):
+    """Reads the exited container. The arguments are the engine's further answers."""
+    engine = DockerEngine(Docker(fake.url))
+
+    async def read(*documents):
+        if request.param == "inspect":
+            fake.answers = answer(EXITED, *documents)
+            return await engine.inspect("c1")
+        fake.answers = answer([{"Id": "c1", "State": "exited"}], EXITED, *documents)
+        (found,) = await engine.list({})
+        return found
+
+    return read
+
+
+async def test_an_exit_is_compared_with_the_start_of_the_engine_that_answers_afterwards(look):
+    assert not (await look("OK", {"Id": "b1", "Created": BEFORE})).interrupted
+    assert (await look("OK", {"Id": "b2", "Created": AFTER})).interrupted
+
+
+async def test_no_exit_is_reported_by_an_engine_that_takes_no_new_connections(look, fake):
+    with pytest.raises(EngineUnavailable):
+        await look()
+    assert fake.requests[-1] == "GET /_ping"
