@@ -109,6 +109,7 @@ class DockerEngine:
         self._images = EngineImages(docker)
         # An engine at another address is on another machine. Containers are connected to by IPv4 only.
         self._engine_address = urlsplit(docker.docker_host).hostname or ("127.0.0.1" if ":" in address else address)
+        self._podman_started_s: float | None = None
         self._sees_processes = False
 
     @property
@@ -243,7 +244,7 @@ class DockerEngine:
             return states
         await self.ping()
         with translated({}):
-            started_s = await self._fetch_start_time()
+            started_s = self._podman_started_s if self._docker.is_podman else await self._fetch_start_time()
         if started_s is None:
             return states
         return [
@@ -306,6 +307,9 @@ class DockerEngine:
             self._data_root = data_root(info)
             await self._placer.follow(info)
             since = f"{now_s:.6f}"
+            if self._docker.is_podman:
+                # Podman dates its default network anew whenever any network changes, so a later reading may be wrong.
+                self._podman_started_s = await self._fetch_start_time()
             async with self._docker.events.subscribe(since=since, filters=filters) as subscriber:
                 yield _EventIterator(subscriber)
 

@@ -22,8 +22,8 @@ EXITED = {
 }
 
 
-def answer(*documents):
-    return [whole(b"200 OK", json.dumps(each).encode()) for each in documents]
+def answer(*documents, status=b"200 OK"):
+    return [whole(status, json.dumps(each).encode()) for each in documents]
 
 
 @pytest.fixture(params=["inspect", "list"])
@@ -51,3 +51,13 @@ async def test_no_exit_is_reported_by_an_engine_that_takes_no_new_connections(lo
     with pytest.raises(EngineUnavailable):
         await look()
     assert fake.requests[-1] == "GET /_ping"
+
+
+@pytest.mark.parametrize(("started", "is_interrupted"), [(BEFORE, False), (AFTER, True)])
+async def test_podmans_start_is_read_once_for_each_stream_of_events(fake, started, is_interrupted):
+    """Podman 4 and 5 give their default network a new date after `podman network create`."""
+    engine = DockerEngine(Docker(fake.url))
+    documents = {"SystemTime": started}, {"Created": started}, {}, EXITED, "OK", {"Created": AFTER}
+    fake.answers = answer(*documents, status=b"200 OK\r\nLibpod-Api-Version: 5.4.2")
+    async with engine.events({}):
+        assert (await engine.inspect("c1")).interrupted is is_interrupted
