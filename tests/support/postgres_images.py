@@ -180,6 +180,7 @@ def _make_layer(major: int, volume: str) -> bytes:
     programs += [path for path in (source / "lib").glob("*.so") if _MODULES.fullmatch(path.stem)]
     needed = {Path(os.path.normpath(path)) for path in (*programs, *libraries([*programs, *map(Path, _TOOLS)]))}
     links = {"var/run": "/run", "usr/bin/env": "/bin/env", "etc/localtime": f"{_ZONES}/Etc/UTC"}
+    prefix = b""
     if not is_debian:
         # The programs look for their files where they were installed.
         (prefix,) = re.findall(rb"\0/([^\0 ]+)/share/zoneinfo(?=\0)", programs[0].read_bytes())
@@ -208,7 +209,7 @@ def _make_layer(major: int, volume: str) -> bytes:
             entry.type, entry.mode, entry.uid, entry.gid = tarfile.DIRTYPE, mode, USER_ID, USER_ID
             tar.addfile(entry)
         for path in sorted(path for path in needed if path.is_relative_to(source)):
-            content = path.read_bytes() if is_debian else _adapt_program(path, Path(scratch))
+            content = path.read_bytes() if is_debian else _adapt_program(path, b"/" + prefix, Path(scratch))
             _add_file(tar, target / path.relative_to(source), content, 0o755)
         share = Path(f"/usr/share/postgresql/{major}") if is_debian else source / "share"
         for path, content in _read_share(share, is_debian=is_debian):
@@ -219,14 +220,16 @@ def _make_layer(major: int, volume: str) -> bytes:
     return layer.getvalue()
 
 
-def _adapt_program(path: Path, scratch: Path) -> bytes:
-    """Return a program or library of conda-forge as the image needs it."""
+def _adapt_program(path: Path, prefix: bytes, scratch: Path) -> bytes:
+    """Return a program or library of conda-forge as the image needs it. `prefix` is where it was installed."""
     if path.name.startswith("libstdc++"):
         # Its symbols for debuggers would be a fifth of the image.
         subprocess.run(["strip", "-o", scratch / path.name, path], check=True)
         return (scratch / path.name).read_bytes()
     if path.name == "postgres" or path.name.startswith("libpq.so"):
-        return path.read_bytes().replace(b"/tmp", _SOCKETS_LINK.encode())
+        # The prefix stays, also in a checkout below /tmp.
+        parts = path.read_bytes().split(prefix)
+        return prefix.join(part.replace(b"/tmp", _SOCKETS_LINK.encode()) for part in parts)
     return path.read_bytes()
 
 
