@@ -60,6 +60,15 @@ async def test_a_missing_bridge_is_reported_and_configured_once_it_exists(tmp_pa
     assert bridge.enabled() == {"nf_call_iptables", "nf_call_ip6tables", "veth1"}
 
 
+def run_in_own_network(program: str, *, timeout_s: float) -> None:
+    """Runs Python code in a new network namespace whose links are in /sys. Fails an assertion if the code fails."""
+    alone = ["unshare", "--net", "--mount", "sh", "-c", 'mount -t sysfs sysfs /sys && exec "$0" -c "$1"']
+    done = subprocess.run(
+        [*alone, sys.executable, program], capture_output=True, text=True, check=False, timeout=timeout_s
+    )
+    assert done.returncode == 0, done.stderr
+
+
 _SCRIPT = """
 import subprocess
 from runtime.network.nft.bridge_filter import enable_hairpin
@@ -76,6 +85,4 @@ enable_hairpin("other")
 @pytest.mark.needs("root")
 def test_hairpin_mode_of_a_real_bridge_port() -> None:
     """Links that do not exist or are no bridge port are ignored."""
-    alone = ["unshare", "--net", "--mount", "sh", "-c", 'mount -t sysfs sysfs /sys && exec "$0" -c "$1"']
-    done = subprocess.run([*alone, sys.executable, _SCRIPT], capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == 0, done.stderr
+    run_in_own_network(_SCRIPT, timeout_s=60)

@@ -5,8 +5,6 @@ from __future__ import annotations
 import itertools
 import os
 import shlex
-import subprocess
-import sys
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -15,6 +13,7 @@ import trio
 from runtime.network.nft import bridge_probe, traffic_log
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
 from tests.runtime.network.nft.overlay_state import overlay_cluster
+from tests.runtime.network.nft.test_bridge_filter import run_in_own_network
 from tests.runtime.network.nft.test_bridge_probe import sh
 from tests.runtime.network.nft.test_driver import idle_mesh
 from tests.runtime.network.nft.test_large_rulesets import needs_kernel
@@ -79,7 +78,4 @@ def disturb_each_step(script):
 @needs_kernel
 @pytest.mark.parametrize("script", [DELETE, f"{DELETE}; {ADD}"], ids=["removed", "replaced"])
 def test_only_the_present_bridge_decides_whether_a_node_isolates(script):
-    alone = ["unshare", "--net", "--mount", "sh", "-c", 'mount -t sysfs sysfs /sys && exec "$0" -c "$1"']
-    program = f"import {__name__} as test; test.disturb_each_step({script!r})"
-    done = subprocess.run([*alone, sys.executable, program], capture_output=True, text=True, check=False, timeout=120)
-    assert done.returncode == 0, done.stderr
+    run_in_own_network(f"import {__name__} as test; test.disturb_each_step({script!r})", timeout_s=120)
