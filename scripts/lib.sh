@@ -73,9 +73,20 @@ ensure_venv_module() {
   apt_install "python$version-venv" || fail "python$version-venv cannot be installed"
 }
 
+# Prints the given Python, or the system's build of the same version if the given one is not optimized. pyenv builds
+# without optimizations by default, which slows down every test.
+prefer_optimized() {
+  local system
+  system=$("$1" -c 'import sys, sysconfig
+if "--enable-optimizations" not in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
+    print("/usr/bin/python%d.%d" % sys.version_info[:2])')
+  if [ -x "$system" ] && "$system" -c 'import ensurepip, venv' 2>/dev/null; then echo "$system"; else echo "$1"; fi
+}
+
 make_venv() {
   local python
   python=$(find_python) && ensure_venv_module || return
+  python=$(prefer_optimized "$python")
   uv=() uv_variables=()
   if command -v uv >/dev/null; then
     quietly uv venv --quiet --clear --python "$python" "$venv"
@@ -138,7 +149,10 @@ install_program() {
   return "$status"
 }
 
+# The lock file pins every release by its hash. A constraint from the environment or from pip's settings has nothing left
+# to select, and the installers reject one that is a range.
 install_locked() {
+  local -x PIP_CONSTRAINT=/dev/null UV_CONSTRAINT=/dev/null
   pip_install --require-hashes -r "$root/scripts/requirements.txt" &&
     pip_install --no-deps --no-build-isolation -e "$root"
 }
@@ -192,16 +206,17 @@ run_uv() (
   exec "${uv[@]}" --quiet --python "$venv/bin/python" "$@"
 )
 
+# Installs with uv, or else with pip. Prints their errors only if both fail.
 pip_install() {
-  local compile=(--compile-bytecode)
+  local compile=(--compile-bytecode) uv_error=
   [ "$1" != --no-compile ] || compile=()
   if find_uv; then
-    quietly run_uv "${compile[@]}" "$@" && return
-    # pip may still succeed, as by a certificate or a proxy that only it knows.
-    [ "${uv[0]}" != uv ] || return 1
-    say "trying again by pip"
+    uv_error=$(quietly run_uv "${compile[@]}" "$@" 2>&1) && return
   fi
-  quietly "$venv/bin/python" -m pip install --quiet "$@"
+  # pip may still succeed, with a certificate or a proxy that only it knows. It does not know the indexes of the user's uv.
+  [ "${uv[0]-}" != uv ] && quietly "$venv/bin/python" -m pip install --quiet "$@" && return
+  [ -z "$uv_error" ] || say "$uv_error"
+  return 1
 }
 
 # Succeeds if an engine answers at the address (unix:///… or tcp://…).
