@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 from functools import cache, cached_property, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 import trio
-from werkzeug.routing import Map, MapAdapter, Rule
+from werkzeug.routing import Map, MapAdapter
 
 from api.auth import run_tokens
 from api.auth.authenticator import Authenticator, bearer
 from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
-from api.catalog import all_routes, all_sockets
+from api.catalog import all_sockets, get_route_table
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.dispatch.background import Background
@@ -26,6 +26,7 @@ from api.http import cors
 from api.http.closing import Closing
 from api.http.connection import HttpConnection
 from api.http.errors import AuthenticationFailed, PermissionDenied, translate
+from api.http.matching import MatchedRule
 from api.http.proxies import came_from_run, find_client_address, travels_in_clear
 from api.http.request import Request
 from api.http.responses import Reply, make_error_reply
@@ -51,11 +52,10 @@ class Api:
     hooks, signals and tasks, which this API does not use, would take half of the time of a small response.
     """
 
-    def __init__(self, deps: Deps, routes: Iterable[Route[Call]], socket_routes: Iterable[SocketRoute]) -> None:
+    def __init__(self, deps: Deps, table: RouteTable[Call], socket_routes: Iterable[SocketRoute]) -> None:
         self.closing = Closing()
         self.journal = Journal(deps)
         self.background = Background(deps.contain)
-        table = RouteTable(routes)
         self.routes = table.routes
         self._table = table
         self._deps = deps
@@ -78,7 +78,7 @@ class Api:
         )
         self.dispatcher = Dispatcher(services)
         self._by_name = {route.name: route for route in self.routes}
-        self._paths = bind_paths(self.routes)
+        self._paths = bind_paths(table)
         self._dashboard = static.LazyFiles(deps.static)
         self._manual = static.LazyFiles(deps.manual)
         self._installer = deps.installer
@@ -203,26 +203,11 @@ class Api:
         return self._add_headers(make_error_reply(translate(error)), request, None)
 
 
-class _MatchedRule(Rule):
-    """A rule from which no URL is built. Compiling the functions for that took a twentieth of a daemon's start."""
-
-    def _compile_builder(self, append_unknown: bool = True) -> Callable[..., tuple[str, str]]:
-        return _MatchedRule._build_late
-
-    def _build_late(self, **values: Any) -> tuple[str, str]:
-        return super()._compile_builder()(self, **values)
-
-
-def bind_paths(routes: Iterable[Route[Call]]) -> MapAdapter:
-    """Matches a path and a method to a route; the endpoints are the routes' names."""
-    return _compile_paths(tuple((route.rule, route.name, route.method) for route in routes)).bind("")
-
-
 @cache
-def _compile_paths(rules: tuple[tuple[str, str, str], ...]) -> Map:
-    """`rules`: path, name and method of each route. Cached for the many apps of tests."""
-    paths = [_MatchedRule(path, endpoint=name, methods=[method]) for path, name, method in rules]
-    return Map(paths, strict_slashes=True, merge_slashes=False, redirect_defaults=False)
+def bind_paths(table: RouteTable[Call]) -> MapAdapter:
+    """Matches a path and a method to a route; the endpoints are the routes' names."""
+    paths = [MatchedRule(route.rule, endpoint=route.name, methods=[route.method]) for route in table.routes]
+    return Map(paths, strict_slashes=True, merge_slashes=False, redirect_defaults=False).bind("")
 
 
 def create_app(deps: Deps) -> Api:
@@ -231,4 +216,4 @@ def create_app(deps: Deps) -> Api:
     Raises:
         api.route.RouteTableError: a route is declared twice, or without the access that it needs.
     """
-    return Api(deps, all_routes(), all_sockets())
+    return Api(deps, get_route_table(), all_sockets())

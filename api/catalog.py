@@ -7,15 +7,19 @@ from functools import cache
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketRoute
 from api.graphql import routes as graphql
-from api.resources.route import Route, check
+from api.resources.route import Route, RouteTable
 from api.routes import batch, docs, exec, requests, stream
 from api.routes.nouns import MODULES
 
 
 @cache
-def all_routes() -> tuple[Route[Call], ...]:
+def get_route_table() -> RouteTable[Call]:
     """Raises RouteTableError if a route does not declare its access."""
-    return check(route for module in (*MODULES, batch, docs, graphql, stream) for route in module.ROUTES)
+    return RouteTable(route for module in (*MODULES, batch, docs, graphql, stream) for route in module.ROUTES)
+
+
+def all_routes() -> tuple[Route[Call], ...]:
+    return get_route_table().routes
 
 
 def all_sockets() -> tuple[SocketRoute, ...]:

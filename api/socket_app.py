@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from quart import Response, g, websocket
+from quart.routing import QuartRule
 from quart_trio import QuartTrio
 
 from api.dispatch.dispatcher import Caller, Dispatcher
@@ -14,6 +15,7 @@ from api.dispatch.sockets import SocketRoute, serve_socket
 from api.http.connection import App, HttpConnection
 from api.http.errors import translate
 from api.http.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
+from api.http.matching import MatchedRule
 from api.http.proxies import find_client_address
 from api.http.responses import JSON, encode_error
 
@@ -21,11 +23,16 @@ Admit = Callable[[Mapping[str, Any], Caller, str | None, str | None], None]
 """Gets the ASGI scope, the caller, and the headers Origin and Host of a WebSocket. Raises ApiError to refuse it."""
 
 
+class _SocketRule(MatchedRule, QuartRule):
+    """The URL rule of a WebSocket."""
+
+
 class SocketApp(QuartTrio):
     """Serves `routes`. Other requests, which only Quart's test client sends here, go to `http`."""
 
     asgi_websocket_class = WebsocketConnection
     websocket_class = Websocket
+    url_rule_class = _SocketRule  # type: ignore[assignment]
 
     def __init__(self, http: App, dispatcher: Dispatcher, routes: Iterable[SocketRoute], admit: Admit) -> None:
         super().__init__(__name__, static_folder=None)

@@ -10,6 +10,7 @@ connection.py      handles one HTTP request over ASGI: reads a Request and sends
 cors.py            which web pages of other origins may use this API from a browser
 errors.py          the HTTP status and error code of every exception
 longpoll.py        ``?wait=<index>``: delays the response until the replica is past that index
+matching.py        Werkzeug's URL rules, without the part that builds URLs
 parameter.py       query parameters as a route declares them
 proxies.py         finds the client's address and scheme of requests that come through reverse proxies
 query.py           parses query parameters

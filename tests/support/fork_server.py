@@ -137,11 +137,10 @@ if __name__ == "__main__":
     for module in _IMPORTED:
         import_module(module)
     from api.app import bind_paths
-    from api.catalog import all_routes
-    from api.resources.route import RouteTable
+    from api.catalog import get_route_table
     from hivemind.dashboard import static_files
 
-    bind_paths(RouteTable(all_routes()).routes)
+    bind_paths(get_route_table())
     static_files()
     gc.collect()
     # The garbage collector of forked processes then ignores these objects, so their memory stays shared.
