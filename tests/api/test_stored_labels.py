@@ -13,12 +13,12 @@ from consensus.model.versions import HELM_KIND
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from tests.api.conftest import Client, World
-from tests.tidy.sources import sources
+from tests.tidy.sources import read_texts
 
 _READ = re.compile(
     r"""labels(?:\.get\(|\[)"([^"]+)"|(?:LABEL|KIND)\w* = "([\w.-]+\.[\w./-]+)"|"([^"]+)" in \S*labels"""
 )
-KEYS = sorted({"".join(found) for source in sources("api", "consensus") for found in _READ.findall(source.text)})
+KEYS = sorted({"".join(found) for _, text in read_texts("api", "consensus") for found in _READ.findall(text)})
 LISTS = [
     route.path
     for route in all_routes()

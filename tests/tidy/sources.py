@@ -53,11 +53,18 @@ def source(path: Path) -> Source:
     return found
 
 
+def read_texts(*folders: str) -> Iterator[tuple[str, str]]:
+    """The name and text of each file in these folders, without the cost of parsing it."""
+    for folder in folders:
+        for path in sorted((ROOT / folder).rglob("*.py")):
+            yield path.relative_to(ROOT).as_posix(), path.read_text()
+
+
 def lines(*folders: str) -> Iterator[tuple[str, str]]:
     """Every line of the files in these folders, with its place."""
-    for source in sources(*folders):
-        for number, line in enumerate(source.text.splitlines(), 1):
-            yield f"{source.name}:{number}", line
+    for name, text in read_texts(*folders):
+        for number, line in enumerate(text.splitlines(), 1):
+            yield f"{name}:{number}", line
 
 
 def called(call: ast.Call) -> str:

@@ -19,6 +19,6 @@ def test_python_files_cite_no_tickets_and_only_pages_of_the_repository() -> None
     found = [
         place
         for place, line in lines(*PACKAGES, "scripts", "tests")
-        if _TICKET.search(line) or any(Path(page).name not in pages for page in _PAGE.findall(line))
+        if _TICKET.search(line) or (".md" in line and any(Path(page).name not in pages for page in _PAGE.findall(line)))
     ]
     assert not found, ", ".join(found)

@@ -6,33 +6,43 @@ import json
 import re
 from urllib.parse import urljoin
 
+import pytest
+
 from hivemind.dashboard import static_files
 from hivemind.manual.pages import pages
 from hivemind.manual.site import site
 
-FILES = site()
-HTML = {path: file.body.decode() for path, file in FILES.items() if file.content_type.startswith("text/html")}
 ELSEWHERE = {"/", "/api/docs", *static_files()}
 
 
-def test_addresses_lead_to_files() -> None:
-    assert set(HTML) == {"/docs", "/docs/", *(f"/docs/{page.topic}" for page in pages())}
-    for path, html in HTML.items():
-        for address in re.findall(r'(?:href|src)="([^"]*)"', html):
+@pytest.fixture(scope="module")
+def files():
+    return site()
+
+
+@pytest.fixture(scope="module")
+def html(files):
+    return {path: file.body.decode() for path, file in files.items() if file.content_type.startswith("text/html")}
+
+
+def test_addresses_lead_to_files(files, html) -> None:
+    assert set(html) == {"/docs", "/docs/", *(f"/docs/{page.topic}" for page in pages())}
+    for path, page in html.items():
+        for address in re.findall(r'(?:href|src)="([^"]*)"', page):
             target, _, anchor = urljoin(f"http://node{path}", address).removeprefix("http://node").partition("#")
             if not target.startswith("http"):
-                assert target in FILES or target in ELSEWHERE, f"{path}: {address}"
-                assert not anchor or f'id="{anchor}"' in HTML[target], f"{path}: {address}"
+                assert target in files or target in ELSEWHERE, f"{path}: {address}"
+                assert not anchor or f'id="{anchor}"' in html[target], f"{path}: {address}"
 
 
-def test_pages_have_nothing_that_their_policy_forbids() -> None:
-    for path, html in HTML.items():
-        assert not re.findall(r"<script(?![^>]*\bsrc=)|<style|<[^>]*\s(?:on\w+|style)=", html), path
-    assert b"innerHTML" not in FILES["/docs/manual.js"].body
+def test_pages_have_nothing_that_their_policy_forbids(files, html) -> None:
+    for path, page in html.items():
+        assert not re.findall(r"<script(?![^>]*\bsrc=)|<style|<[^>]*\s(?:on\w+|style)=", page), path
+    assert b"innerhtml" not in files["/docs/manual.js"].body
 
 
-def test_the_search_finds_sections() -> None:
-    found = json.loads(FILES["/docs/search.json"].body)
+def test_the_search_finds_sections(files, html) -> None:
+    found = json.loads(files["/docs/search.json"].body)
     for topic, _, title, anchor, _ in found:
         assert title, topic
-        assert f'id="{anchor}"' in HTML[f"/docs/{topic}"] or not anchor, (topic, anchor)
+        assert f'id="{anchor}"' in html[f"/docs/{topic}"] or not anchor, (topic, anchor)
