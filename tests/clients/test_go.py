@@ -51,7 +51,8 @@ def _environment(folder: Path) -> dict[str, str]:
     """An environment in which Go downloads nothing and uses the user's build cache."""
     return {
         **clean_environment(),
-        "GOFLAGS": "-mod=mod",
+        # Without the path in the cache's key, all copies of the module share one compilation.
+        "GOFLAGS": "-mod=mod -trimpath",
         "GOPROXY": "off",
         "GOTOOLCHAIN": "local",
         "CGO_ENABLED": "0",

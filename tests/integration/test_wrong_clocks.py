@@ -28,6 +28,8 @@ class Site(Cluster):
         self.set_clock(number, "+0")
         faked = [f"LD_PRELOAD={LIBRARY}", f"FAKETIME_TIMESTAMP_FILE={self.data_dir}/clock-{number}"]
         faked += ["FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]
+        # This workaround of libfaketime ends timed waits at once, so that threads spin for the interpreter's lock.
+        faked += ["FAKETIME_FORCE_MONOTONIC_FIX=0"]
         return super().make_node(number, address, ["/usr/bin/env", *faked, *argv])
 
     def set_clock(self, number: int, offset: str) -> None:
