@@ -13,14 +13,15 @@ from typing import Any
 import hypothesis
 import pytest
 import structlog
-from xdist.scheduler import LoadScopeScheduling
 
 from consensus.replica import fingerprint, snapshot
 from consensus.replica.fingerprint import encode_row
 from tests.lab.lab import why_no_lab
 from tests.support.browser import why_no_browser
+from tests.support.built_once import share_builds
 from tests.support.cluster import Cluster
 from tests.support.debian_programs import link_program
+from tests.support.durations import RECORD, Durations
 from tests.support.engine_api import EngineApi
 from tests.support.garbage import RareCollections
 from tests.support.gitea import Gitea, run_gitea, why_no_gitea
@@ -34,28 +35,16 @@ from tests.support.pebble import why_no_pebble
 from tests.support.pools import PoolMaker, why_no_btrfs
 from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
+from tests.support.scheduling import ByDuration
+from tests.support.staggered_collection import StaggeredCollection
 from tests.support.steady_clock import run_steadily
 from tests.support.stray_cancellation import StrayCancellation
 from tests.support.tiers import TIERS, Tiers
 from tests.support.trivy import why_no_trivy
 
 DOCKER_HOST_VARIABLE = "HIVEMIND_TEST_DOCKER_HOST"
-_ONE_WORKER_EACH = ("tests/clients", "tests/conformance", "tests/dashboard", "tests/e2e", "tests/tidy")
-"""Folders whose tests share a cluster, a lab, or the parsed source files."""
-_ANYWHERE = ("tests/e2e/test_host_networks.py", "tests/e2e/test_machines.py")
-"""Files in them whose tests start labs of their own."""
 _STEADY = ("tests/api", "tests/consensus", "tests/hivemind", "tests/membership", "tests/runtime", "tests/support")
 """Folders of tests that run both sides of what they test, client and server or all nodes, in one process."""
-_FIRST = (
-    "tests/e2e",
-    "tests/integration",
-    "tests/faults",
-    "tests/dashboard",
-    "tests/conformance",
-    "tests/clients",
-    "tests/tidy",
-    "tests/sim",
-)
 # Each run tries the same examples; `--hypothesis-profile=default` tries new ones. How long one takes says what else the
 # machine does, hence no deadline, and no limit for making it.
 hypothesis.settings.register_profile(
@@ -93,6 +82,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--require-all", "--require-docker", action="store_true", help="fail if chosen tests cannot run on this machine"
     )
+    parser.addoption("--record-durations", action="store_true", help=f"write the time of each test file to {RECORD}")
     parser.addoption("--programs-of", metavar="SUITE", help="use the HAProxy and the keepalived of this Debian suite")
 
 
@@ -117,19 +107,24 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(OrderlyEnd())
     config.pluginmanager.register(StrayCancellation())
     config.pluginmanager.register(RareCollections())
+    if worker := getattr(config, "workerinput", None):
+        number = int(worker["workerid"].removeprefix("gw"))
+        config.pluginmanager.register(StaggeredCollection(number, worker["workercount"]))
+    else:
+        config.pluginmanager.register(Durations(config))
+        config.add_cleanup(share_builds())
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
+    steady = pytest.mark.trio(run=run_steadily)
     for item in items:
         if "btrfs_pool" in getattr(item, "fixturenames", ()):
             item.add_marker("btrfs")
         if "gitea" in getattr(item, "fixturenames", ()):
             item.add_marker("gitea")
-    items.sort(key=_turn)
-    for item in items:
         if item.nodeid.startswith(_STEADY) and inspect.iscoroutinefunction(getattr(item, "obj", None)):
-            item.add_marker(pytest.mark.trio(run=run_steadily), append=False)
+            item.add_marker(steady, append=False)
     yield
 
 
@@ -140,30 +135,9 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             terminalreporter.line(line)
 
 
-# ---- tests that share a cluster run one after the other, in one worker, and begin before all others
-
-
-def _turn(item: pytest.Item) -> int:
-    """So that no worker is left with a long one while the others have nothing to do."""
-    return next((turn for turn, folder in enumerate(_FIRST) if item.nodeid.startswith(f"{folder}/")), len(_FIRST))
-
-
-class _ByPlace(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types
-    """Gives a worker of xdist whole files or the folders of `_ONE_WORKER_EACH`, in turn."""
-
-    def __init__(self, config: pytest.Config, log: Any) -> None:
-        super().__init__(config, log)
-        config.option.loadscopereorder = False
-
-    def _split_scope(self, nodeid: str) -> str:
-        path = nodeid.split("::", 1)[0]
-        folder = path.rsplit("/", 1)[0]
-        return folder if folder in _ONE_WORKER_EACH and path not in _ANYWHERE else path
-
-
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> _ByPlace:
-    return _ByPlace(config, log)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> ByDuration:
+    return ByDuration(config, log)
 
 
 # ---- fixtures

@@ -9,6 +9,7 @@ from typing import Any
 
 from scripts.drill.database import Database
 from scripts.drill.postgres import Refused
+from tests.support.built_once import built_once
 from tests.support.images import image_archive, image_config
 from tests.support.program_images import program_layer
 
@@ -29,6 +30,7 @@ SELECT 'a transaction is there in part' FROM total WHERE sum <> (SELECT coalesce
 """
 
 
+@built_once
 def sqlite_archive() -> bytes:
     """A `docker load` archive with this machine's sqlite3 (Debian: apt-get install sqlite3)."""
     program = shutil.which("sqlite3", path="/usr/bin")

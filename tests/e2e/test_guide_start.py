@@ -20,6 +20,7 @@ from tests.hivemind.manual.shell import blocks
 from tests.lab.commands import LabError
 from tests.lab.debian import DebianLab, why_no_debian
 from tests.support import postgres_images
+from tests.support.history import require_commit
 from tests.support.images import BUSYBOX_IMAGE, busybox_archive
 from tests.support.program_images import NGINX_IMAGE, nginx_archive
 from tests.support.waiting import wait_until
@@ -46,6 +47,7 @@ def shared(tmp_path_factory):
     if reason := why_no_debian() or postgres_images.why_missing(MAJOR):
         pytest.skip(reason)
     folder = tmp_path_factory.mktemp("shared")
+    require_commit("HEAD")
     subprocess.run(["git", "clone", "--quiet", "--depth", "1", f"file://{ROOT}", folder / "repository"], check=True)
     collect_wheels(ROOT, folder / "wheels")
     for number, archive in enumerate((nginx_archive(), postgres_images.make_archive(MAJOR), busybox_archive())):

@@ -16,6 +16,7 @@ from hivemind.client.pinning import API_NAME
 from tests.e2e.installing import ROOT, VERSION, pinned, typed
 from tests.lab.capture import Capture
 from tests.lab.debian import DebianLab, Machine, why_no_debian
+from tests.support.history import require_commit
 from tests.support.images import write_busybox_archive
 from tests.support.wheels import collect_wheels
 
@@ -47,6 +48,7 @@ def machine(wheels: Path) -> Iterator[Machine]:
 def test_a_cluster_from_a_clone_sends_no_secret_in_clear(wheels: Path, tmp_path: Path) -> None:
     """Captures all interfaces of both machines, loopback too, while the commands of the README are typed."""
     clone, value = tmp_path / "clone.tar", secrets.token_hex(16)
+    require_commit("HEAD")
     subprocess.run(["git", "-C", ROOT, "archive", "--prefix", "clone/", "--output", clone, "HEAD"], check=True)
     with DebianLab(2) as lab:
         first, other = lab.machines

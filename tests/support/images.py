@@ -19,6 +19,8 @@ import tarfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from tests.support.built_once import built_once
+
 BUSYBOX_IMAGE = "busybox:local"
 
 _DIRECTORIES = ("bin", "dev", "etc", "proc", "root", "run", "sys", "tmp", "var", "www")
@@ -103,6 +105,7 @@ def write_busybox_archive(folder: Path, name: str = BUSYBOX_IMAGE) -> Path:
     return path
 
 
+@built_once
 def busybox_layer() -> bytes:
     """The reproducible tar archive of busybox and its links. Raises BusyboxMissing."""
     busybox = find_busybox()
@@ -128,14 +131,3 @@ def _add_file(tar: tarfile.TarFile, path: str, content: bytes, mode: int = 0o644
     entry.size = len(content)
     entry.mode = mode
     tar.addfile(entry, io.BytesIO(content))
-
-
-def main() -> None:
-    """`python tests/support/images.py FILE` writes the archive, which scripts/test loads into its engine."""
-    import sys
-
-    Path(sys.argv[1]).write_bytes(busybox_archive())
-
-
-if __name__ == "__main__":
-    main()

@@ -16,6 +16,7 @@ from contextlib import closing
 from datetime import datetime, timedelta
 from pathlib import Path
 
+from tests.support.built_once import built_once
 from tests.support.images import image_archive, image_config
 from tests.support.trivy_db import Advisory
 
@@ -47,6 +48,7 @@ _OWN = _zip(
 )
 
 
+@built_once
 def spring_archive() -> bytes:
     """Return a `docker load` archive of SPRING_APP. It also has archives that no database knows, and damaged ones."""
     libraries = {

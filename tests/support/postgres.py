@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from scripts.drill.postgres import Connection, Refused
+from tests.support.built_once import built_once
 from tests.support.images import find_busybox, image_archive, image_config
 
 POSTGRES_IMAGE = "postgres:local"
@@ -36,6 +37,7 @@ def find_postgres() -> Path | None:
     return servers[-1].parents[1] if servers else None
 
 
+@built_once
 def postgres_archive(server: Path, name: str = POSTGRES_IMAGE) -> bytes:
     """A `docker load` archive of the server in `server`. Its container initialises an empty data directory."""
     layer = _layer(server)

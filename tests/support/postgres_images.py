@@ -19,9 +19,9 @@ import subprocess
 import tarfile
 import tempfile
 from collections.abc import Iterator
-from functools import cache
 from pathlib import Path
 
+from tests.support.built_once import built_once
 from tests.support.images import image_archive, image_config
 from tests.support.program_images import libraries, program_layer
 
@@ -151,7 +151,7 @@ def why_missing(*majors: int) -> str | None:
     return None
 
 
-@cache
+@built_once
 def make_archive(major: int) -> bytes:
     """Return a `docker load` archive of the image `name_image(major)`."""
     assert why_missing(major) is None, why_missing(major)

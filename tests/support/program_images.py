@@ -14,9 +14,10 @@ import re
 import shutil
 import subprocess
 import tarfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from tests.support.built_once import built_once
 from tests.support.images import busybox_layer, image_archive, image_config
 from tests.support.postgres import find_postgres
 
@@ -81,6 +82,7 @@ def missing_programs() -> str | None:
     return " ".join(package for package, path in found.items() if path is None) or None
 
 
+@built_once
 def nginx_archive(name: str = NGINX_IMAGE) -> bytes:
     """Logs go to the container's output. The server runs as `nginx` (101), also if the container's user is root."""
     layer = program_layer(
@@ -104,6 +106,7 @@ def nginx_archive(name: str = NGINX_IMAGE) -> bytes:
     return image_archive(name, layer, image_config(layer, process))
 
 
+@built_once
 def redis_archive(name: str = REDIS_IMAGE, *, is_older: bool = False) -> bytes:
     """`args` that begin with a dash are those of the server. Only older images declare a VOLUME."""
     layer = program_layer(
@@ -123,6 +126,7 @@ def redis_archive(name: str = REDIS_IMAGE, *, is_older: bool = False) -> bytes:
     return image_archive(name, layer, image_config(layer, process))
 
 
+@built_once
 def mariadb_archive(name: str = MARIADB_IMAGE) -> bytes:
     """A new server gets MYSQL_DATABASE, MYSQL_USER and MYSQL_PASSWORD. The password of root is in the file
     MARIADB_ROOT_PASSWORD_FILE, or else random. Needs the Debian package `mariadb-server`."""
@@ -149,7 +153,8 @@ def mariadb_archive(name: str = MARIADB_IMAGE) -> bytes:
     return image_archive(name, layer, image_config(layer, process))
 
 
-def postgres_archive(name: str = POSTGRES_IMAGE, *, clients: Iterable[str] = ()) -> bytes:
+@built_once
+def postgres_archive(name: str = POSTGRES_IMAGE, *, clients: Sequence[str] = ()) -> bytes:
     """A new database gets the superuser's password from POSTGRES_PASSWORD or the file POSTGRES_PASSWORD_FILE.
 
     The data is where the images up to version 17 have it. `clients` are more of PostgreSQL's programs, such as psql.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
@@ -12,6 +11,7 @@ from pathlib import Path
 from types import ModuleType
 
 from tests.support.archives import unpack
+from tests.support.history import read_archive
 
 ROOT = Path(__file__).parents[2]
 RELEASES = {2: "4a334b3", 3: "0e92af48", 4: "6de7d675"}
@@ -21,9 +21,8 @@ LAST_RELEASE = RELEASES[LAST_LEVEL]
 
 
 def unpack_release(folder: Path, release: str, *paths: str) -> Path:
-    """Unpack the release, or only some of its `paths`, into `folder`, and return that."""
-    archive = subprocess.run(["git", "-C", str(ROOT), "archive", release, *paths], capture_output=True, check=True)
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+    """Unpack the release, or only some of its `paths`, into `folder`, and return that. Raises HistoryMissing."""
+    with tarfile.open(fileobj=io.BytesIO(read_archive(release, *paths))) as files:
         unpack(files, folder)
     return folder
 

@@ -20,6 +20,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.history import HistoryMissing
+
 TIERS = {"quick": {"quick"}, "rest": {"rest"}, "full": {"quick", "rest"}, "soak": {"soak"}, "virtual": {"virtual"}}
 """The values of ``--tier`` → the tiers that run."""
 REAL_FOLDERS = ("clients", "conformance", "dashboard", "e2e", "faults", "integration", "lab", "sweep")
@@ -35,6 +37,11 @@ SOAK_TIMEOUT_S = 3600
 """The limit of a soak that has no `timeout` marker; thousands of seeds outlast the limit of the other tests."""
 _LEFT_OUT = "left_out"
 _TESTS = Path(__file__).parents[1]
+
+
+def is_real(test: str) -> bool:
+    """Return whether a test, or a test file, is in one of the `REAL_FOLDERS`."""
+    return test.split("/", 2)[1] in REAL_FOLDERS
 
 
 class Tiers:
@@ -55,8 +62,8 @@ class Tiers:
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         """Importing these folders would take each worker seconds."""
-        is_real = collection_path.parent == _TESTS and collection_path.name in REAL_FOLDERS
-        return True if is_real and self._chosen == {"quick"} else None
+        is_real_folder = collection_path.parent == _TESTS and collection_path.name in REAL_FOLDERS
+        return True if is_real_folder and self._chosen == {"quick"} else None
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None]:
@@ -84,8 +91,7 @@ class Tiers:
         markers = {marker.name for marker in item.iter_markers()}
         if long := markers & {"soak", "virtual"}:
             return max(long)
-        is_real = item.nodeid.split("/")[1] in REAL_FOLDERS
-        return "rest" if is_real or markers & {"needs", "slow", *self._requirements} else "quick"
+        return "rest" if is_real(item.nodeid) or markers & {"needs", "slow", *self._requirements} else "quick"
 
     def _list_obstacles(self, item: pytest.Item) -> Iterator[str]:
         for marker in item.iter_markers():
@@ -93,6 +99,17 @@ class Tiers:
                 yield from filter(None, map(_explain_missing, marker.args))
             elif marker.name in self._requirements and (reason := self._requirements[marker.name]()):
                 yield reason
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Skip a test that reads a missing commit. Nobody with a complete clone would notice a forgotten marker."""
+        report = yield
+        if call.excinfo and call.excinfo.errisinstance(HistoryMissing) and not self._config.getoption("--require-all"):
+            report.outcome = "skipped"
+            report.longrepr = (str(item.path), (item.location[1] or 0) + 1, str(call.excinfo.value))
+        return report
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
@@ -104,6 +121,9 @@ class Tiers:
             terminalreporter.section(f"{len(names)} not run: {reason}", sep="-")
             for file, count in Counter(name.partition("::")[0] for name in names).items():
                 terminalreporter.line(f"{file}: {count}")
+        skipped = Counter(report.longrepr[2] for report in terminalreporter.stats.get("skipped", []))
+        for reason, count in skipped.items():
+            terminalreporter.line(f"{count} skipped: {reason.removeprefix('Skipped: ')}")
         if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._chosen is not None:
             terminalreporter.line("No test of this tier matches: try scripts/test with --full, --soak or --virtual.")
 

@@ -1,0 +1,58 @@
+"""The order of batches, and the report of durations."""
+
+import heapq
+import random
+
+import pytest
+
+from tests.support.durations import format_report
+from tests.support.scheduling import SHARING, choose_batch, plan_batches
+
+
+def make_record(seed):
+    rng = random.Random(seed)
+    sizes = {"api": (300, 4), "clients": (3, 30), "e2e": (50, 45), "integration": (60, 30), "sim": (40, 10)}
+    return {
+        f"tests/{area}/test_{number}.py": min(rng.expovariate(1 / mean_s), 300)
+        for area, (count, mean_s) in sizes.items()
+        for number in range(count)
+    }
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_file_is_in_one_batch_and_only_sharing_files_are_together(seed):
+    record = make_record(seed)
+    files = [*record, "tests/sim/test_unrecorded.py"]
+    batches = plan_batches(files, record)
+    assert [file for batch in batches for file in batch.files] == files
+    shared = [{file.split("/")[1] for file in batch.files} for batch in batches if len(batch.files) > 1]
+    assert shared == [{"clients"}] + [{"e2e"}] * (len(shared) - 1)
+    assert len(shared) > 3
+    assert max(batch.seconds for batch in batches) <= SHARING["tests/e2e"]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_workers_finish_together_and_both_kinds_of_tests_overlap(seed):
+    record = make_record(seed)
+    queued, running, now_s, mixed_s = plan_batches(record, record), [], 0.0, 0.0
+    while queued or running:
+        while queued and len(running) < 5:
+            batch = choose_batch(queued, [each for *_, each in running])
+            queued.remove(batch)
+            heapq.heappush(running, (now_s + batch.seconds, batch.name, batch))
+        if len({each.waits for *_, each in running}) == 2:
+            mixed_s += running[0][0] - now_s
+        now_s, *_ = heapq.heappop(running)
+    assert now_s < 1.02 * sum(record.values()) / 5
+    assert mixed_s > 0.95 * now_s
+
+
+def test_the_report_shows_growth_as_a_share_on_a_machine_of_any_speed():
+    tests = {"tests/api/test_a.py::test_a": 10.0, "tests/sim/test_b.py::test_b": 10.0, "tests/sim/test_c.py::new": 20.0}
+    recorded = {"tests/api/test_a.py": 1.0, "tests/sim/test_b.py": 1.0, "tests/api/test_not_run.py": 50.0}
+    lines = [line.split() for line in format_report(tests, recorded)]
+    assert lines[1:3] == [
+        ["tests/sim", "30.0", "75.0%", "1.0", "50.0%"],
+        ["tests/api", "10.0", "25.0%", "1.0", "50.0%"],
+    ]
+    assert lines[4] == ["20.0", "s", "tests/sim/test_c.py::new"]
