@@ -111,10 +111,13 @@ ensure_programs() {
   if [ "${#debian[@]}" -gt 0 ]; then
     apt_install "${debian[@]}" || fail "these packages cannot be installed"
   fi
-  # In newer releases of Debian, the docker command is in a separate package.
-  if ! command -v docker >/dev/null && can_apt_install && apt-cache show docker-cli >/dev/null 2>&1; then
-    apt_install docker-cli || fail "docker-cli cannot be installed"
-  fi
+  # Only some releases have these packages. The tests prefer the headless shell to the whole browser.
+  for name in docker:docker-cli chromium-headless-shell:chromium-headless-shell; do
+    program=${name%:*} packages=${name#*:}
+    if ! command -v "$program" >/dev/null && can_apt_install && apt-cache show "$packages" >/dev/null 2>&1; then
+      apt_install "$packages" || fail "$packages cannot be installed"
+    fi
+  done
   for program in "${conda[@]}"; do
     read -r name release <<<"$program"
     quietly micromamba create --yes --quiet --prefix "$root/.venv-$name" --channel conda-forge "$release" ||

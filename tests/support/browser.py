@@ -16,7 +16,8 @@ from playwright.sync_api import Error as PlaywrightError
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
-_PROGRAMS = ("chromium", "chromium-browser", "google-chrome")
+_PROGRAMS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""The headless shell is Playwright's own default: the same engine, without the cost of the browser's user interface."""
 _FLAGS = ("--disable-gpu", "--disable-background-networking", "--disable-component-update", "--disable-sync")
 _AXE = Path(__file__).parents[1] / "dashboard/vendor/axe.js"
 _TIMEOUT_MS = 30_000
