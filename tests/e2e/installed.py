@@ -45,9 +45,6 @@ def pack_release(folder: Path, release: str) -> Path:
     """Return the archive of a released commit that has the install script."""
     sources = folder / release
     released_program(sources, release)
-    # Debian 12's Python cannot select the curve, which only saves CPU.
-    identity = sources / "hivemind/peer/identity.py"
-    identity.write_text(identity.read_text().replace('context.set_ecdh_curve("X25519")', "pass"))
     # Packing goes by the metadata, and the installed one names the libraries of this checkout.
     project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
     metadata = sources / f"hivemind-{project['version']}.dist-info"

@@ -29,8 +29,13 @@ def unpack_release(folder: Path, release: str, *paths: str) -> Path:
 
 def released_program(folder: Path, release: str) -> tuple[str, ...]:
     """Unpack the release into `folder`, and return the command that runs its `hivemind`."""
+    unpack_release(folder, release)
+    if release == RELEASES[3]:
+        # That release fails with Debian 12's Python, which cannot select the curve. The curve only saves CPU.
+        identity = folder / "hivemind/peer/identity.py"
+        identity.write_text(identity.read_text().replace('context.set_ecdh_curve("X25519")', "pass"))
     # -P: import no modules from the working directory. Child processes such as shims inherit PYTHONPATH.
-    return ("env", f"PYTHONPATH={unpack_release(folder, release)}", sys.executable, "-P", "-m", "hivemind")
+    return ("env", f"PYTHONPATH={folder}", sys.executable, "-P", "-m", "hivemind")
 
 
 @contextmanager
