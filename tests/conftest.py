@@ -17,6 +17,7 @@ import structlog
 from consensus.replica import fingerprint, snapshot
 from consensus.replica.fingerprint import encode_row
 from tests.lab.lab import why_no_lab
+from tests.support import waiting
 from tests.support.browser import why_no_browser
 from tests.support.built_once import share_builds
 from tests.support.cluster import Cluster
@@ -110,6 +111,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if worker := getattr(config, "workerinput", None):
         number = int(worker["workerid"].removeprefix("gw"))
         config.pluginmanager.register(StaggeredCollection(number, worker["workercount"]))
+        waiting.LONGEST_POLL_S = 0.25
     else:
         config.pluginmanager.register(Durations(config))
         config.add_cleanup(share_builds())

@@ -132,7 +132,7 @@ def _check(cluster, figure):
         assert not answers(node, replica)
         return not list_running(node)
 
-    wait(has_ended, "the end of the old writer")
+    wait_until(has_ended, 120, "the end of the old writer", errors=NOT_YET, poll_s=0.05)
 
     # The fence goes with the automatic failover.
     wait(lambda: is_protected(heir.number), "the new writer's fence")

@@ -10,6 +10,8 @@ import trio
 
 T = TypeVar("T")
 
+LONGEST_POLL_S = 0.05
+"""Parallel runs raise this, because 20 requests per second take a tenth of a core. Benchmarks need the precision."""
 PAUSE_SHARE = 0.0
 """The least pause of `wait_until`, as a share of the time that it has waited. Simulations raise it, because a request
 costs them more than a pause does."""
@@ -24,7 +26,7 @@ def wait_until(
     timeout_s: float,
     what: str | Callable[[], str] = "the condition",
     *,
-    poll_s: float = 0.05,
+    poll_s: float | None = None,
     errors: tuple[type[Exception], ...] = (),
 ) -> T:
     """Call `predicate` until it returns a true value, and return that value.
@@ -32,6 +34,9 @@ def wait_until(
     `what` is for the message of the error; a function is called for it.
     Exceptions in `errors` count as "not yet", such as a refused connection while a daemon starts; others are raised.
     Raises WaitTimeout after `timeout_s`.
+
+    By default the pause grows up to `LONGEST_POLL_S`. Pass `poll_s` to catch a brief state, or if `predicate` checks
+    an invariant.
     """
     began_s = time.monotonic()
     deadline_s = began_s + timeout_s
@@ -49,7 +54,9 @@ def wait_until(
         if is_over:
             text = what if isinstance(what, str) else what()
             raise WaitTimeout(f"timed out after {timeout_s} s waiting for {text}; last: {last!r}")
-        time.sleep(max(poll_s, PAUSE_SHARE * (time.monotonic() - began_s)))
+        waited_s = time.monotonic() - began_s
+        pause_s = min(max(0.05, waited_s / 8), LONGEST_POLL_S) if poll_s is None else poll_s
+        time.sleep(max(pause_s, PAUSE_SHARE * waited_s))
 
 
 async def wait_until_async(
