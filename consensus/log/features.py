@@ -207,8 +207,8 @@ from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGrou
 from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
-LEVEL = 5
-"""The latest release supports level 4. Changes before the next release belong to level 5."""
+LEVEL = 6
+"""The latest release supports level 5. Changes before the next release belong to level 6."""
 NAMES_PER_NAMESPACE = 3
 """From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
 references such as ``shop/web``."""
