@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import os
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import httpx2
 import pytest
 
-from tests.support.cluster import Cluster, clean_environment
+from tests.schema.fuzzer import needs_schemathesis, run_fuzzer
+from tests.support.cluster import Cluster
 from tests.support.templates import make_coolify, replace_public_sources
 
-CHECKS = (
-    "not_a_server_error",
-    "status_code_conformance",
-    "content_type_conformance",
-    "response_schema_conformance",
-)
 EXCLUDED_PATHS = (
     "/stream/events",  # the response does not end
     "/nodes/{node_id}",
@@ -46,17 +39,12 @@ EXCLUDED_PATHS = (
     "/observability/tracing/configure",
     "/observability/logging/configure",
 )
-REQUEST_TIMEOUT_S = 20
-CONFIG = 'checks.not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", 503]'
-"""The process engine answers 503 to what needs Docker."""
-PROGRAM = os.environ.get("HIVEMIND_SCHEMATHESIS")
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(PROGRAM is None, reason="run by scripts/schema_fuzz, which installs schemathesis")
+@needs_schemathesis
 def test_every_response_conforms_to_the_openapi_document(tmp_path: Path) -> None:
     """The requests go to a follower, which forwards writes to the leader."""
-    assert PROGRAM is not None
     seconds = os.environ.get("HIVEMIND_SCHEMA_SECONDS", "600")
     with Cluster(data_dir=tmp_path / "cluster", nodes=3) as cluster:
         replace_public_sources(cluster, "team", make_coolify())
@@ -64,20 +52,14 @@ def test_every_response_conforms_to_the_openapi_document(tmp_path: Path) -> None
             key = client.post("/api/auth/api-keys", json={"name": "fuzz"}).json()["data"]["key"]
             known = _create_objects(cluster, client)
         excluded = "|".join(path.replace("{", r"\{").replace("}", r"\}") for path in EXCLUDED_PATHS)
-        argv = [
-            *(PROGRAM, "run", f"{cluster.node(2).url}/api/openapi.json"),
+        done = run_fuzzer(
+            f"{cluster.node(2).url}/api/openapi.json",
             *("--header", f"Authorization: Bearer {key}"),
-            *("--checks", ",".join(CHECKS)),
             *("--max-time", seconds),
-            *("--request-timeout", str(REQUEST_TIMEOUT_S)),
-            *("--phases", "examples,coverage,fuzzing"),
-            *("--continue-on-failure", "--no-color"),
             *("--exclude-path-regex", f"^(/api)?({excluded})$"),
-        ]
-        (tmp_path / "schemathesis.toml").write_text(CONFIG)
-        hooks = {"SCHEMATHESIS_HOOKS": "hooks", "PYTHONPATH": str(Path(__file__).parent)}
-        hooks["HIVEMIND_SCHEMA_VALUES"] = json.dumps(known)
-        done = subprocess.run(argv, env={**clean_environment(), **hooks}, cwd=tmp_path, capture_output=True, text=True)
+            folder=tmp_path,
+            known=known,
+        )
         print(done.stdout[-20_000:], done.stderr[-5_000:])
         assert done.returncode == 0, "schemathesis found the problems printed above"
         assert all(node.is_running() for node in cluster.nodes)
