@@ -13,6 +13,7 @@ from consensus.log.entry import CommandId
 from consensus.log.features import GUARDED_PLACEMENT
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
+from consensus.model.domain_health import DomainHealth
 from consensus.model.join_token import JoinToken
 from consensus.model.node import RemovedNode
 from consensus.model.user import User
@@ -60,6 +61,9 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
     # A new node may get the name of an old one, and would count as a holder.
     for held in image.state.cluster_images.values():
         draft.put(replace(held, versions=[replace(version, holders=[]) for version in held.versions]))
+    # It would also inherit what the old one observed of domains.
+    for domain in image.state.domain_health:
+        draft.delete(DomainHealth, domain)
     # Only the old node could have ended these, and until then no container would mount the volume.
     for volume in image.state.volume_adoptions:
         draft.delete(VolumeAdoption, volume)
