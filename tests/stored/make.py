@@ -1,4 +1,4 @@
-"""Creates the stored data of a released version: a data directory, a backup, and API responses.
+"""Creates the stored data of a released version: a data directory, backups, API responses and public names.
 
     .venv/bin/python -m tests.stored.make COMMIT FOLDER
 
@@ -18,6 +18,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from tests.stored import public_names, volume_backups
 from tests.stored.nouns import Nouns, data_of
 from tests.support import trivy
 from tests.support.cluster import Cluster, Node
@@ -36,6 +37,8 @@ READ = (
     *("/config-files", "/config-files/motd/versions", "/config-files/motd/content", "/certificates"),
     *("/cicd/pipelines/site", "/cicd/pipelines/site/runs", "/alert-receivers", "/silences"),
     *("/cloud/providers", "/cloud/pools/workers", "/login-providers", "/apps/paused", "/volumes/ledger"),
+    *("/apps/postgres", "/databases/postgres", "/apps/status", "/owners", "/catalog/sources", "/catalog/installed"),
+    *("/stacks/book", "/apps/book?namespace=book"),
 )
 _FINGERPRINT = """
 import json, sys, pathlib
@@ -81,6 +84,8 @@ def main(commit: str, folder: Path) -> None:
         with tarfile.open(folder / "data-dir.tar.xz", "w:xz") as archive:
             for name in KEPT:
                 archive.add(node.data_dir / name, name)
+        for recorder in (public_names, volume_backups):
+            subprocess.run([*program[:-2], str(recorder.__file__), folder], check=True)
 
 
 if __name__ == "__main__":

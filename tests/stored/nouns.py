@@ -22,6 +22,7 @@ from tests.support.cluster import Cluster
 from tests.support.debian_images import ADVISORIES, VULNERABLE, debian_layer
 from tests.support.pebble import pebble
 from tests.support.registry import Registry, digest_of
+from tests.support.templates import replace_public_sources
 from tests.support.trivy_db import write_trivy_db
 from tests.support.waiting import wait_until
 
@@ -178,12 +179,48 @@ OF_LEVEL_4: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("POST", "/volumes/create", {"name": "ledger", "copies": 2, "failover": "manual"}),
     ("POST", "/login-providers", PROVIDER),
 )
+TEMPLATE = """# slogan: A guest book.
+services:
+  book: {image: hivemind/whoami, environment: ["DATABASE_URL=postgres://book:$SERVICE_PASSWORD_DB@db/book"]}
+"""
+POSTGRES = {
+    "name": "postgres",
+    "image": "hivemind/whoami",
+    "replicas": 0,
+    "database": "postgres",
+    "without_copy": "wait",
+}
+"""It has no replica, because the tests that open the stored data have no PostgreSQL."""
+STATUS_PAGE = {
+    "name": "status",
+    "image": "hivemind/whoami",
+    "ports": [{"container_port": 80}],
+    "routes": [{"domain": "own.example.com", "compress": True, "hsts": "24h", "probe": "/health"}],
+}
+OF_LEVEL_5: tuple[tuple[str, str, dict[str, Any]], ...] = (
+    ("POST", "/deploy", POSTGRES),
+    ("POST", "/deploy", STATUS_PAGE),
+    ("PATCH", "/domains/own.example.com", {"page": "<h1>Back soon</h1>"}),
+    ("POST", "/catalog/install", {"template": "team/book"}),
+    ("PUT", "/jobs/report/owner", {"owner": "olga"}),
+    ("POST", "/volumes/create", {"name": "photos"}),
+)
 _OCI = "application/vnd.oci.image"
 
 
 def data_of(answer: httpx2.Response) -> Any:
     assert answer.status_code < 300, f"{answer.request.method} {answer.request.url}: {answer.text}"
     return answer.json()["data"]
+
+
+def _pack(files: dict[str, str]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
+        for name, text in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(text)
+            archive.addfile(member, io.BytesIO(text.encode()))
+    return packed.getvalue()
 
 
 class Nouns:
@@ -200,19 +237,22 @@ class Nouns:
         self._address = cluster.node(1).address
 
     def create(self) -> None:
+        replace_public_sources(self._cluster, "team", {"book.yaml": TEMPLATE})
         self._fail_a_move()
         self._scan_image()
         self._run_pipeline()
         self._remove_second_node()
+        self._ask("POST", "/cluster/rotate-ca", {})
         for method, path, body in (*REQUESTS, *OF_LEVEL_3):
             self._ask(method, path, body)
-        self._deploy_stack()
+        self._deploy_stack(COMPOSE)
         self._install_chart()
         self._use_tokens()
         self._obtain_certificates()
         self._push_image()
         self._use_cloud()
         self._use_level_4()
+        self._use_level_5()
         self._wait(lambda: not self._is_busy(), "the end of the updates and of the run")
         self._ask(*LAST)
 
@@ -249,19 +289,13 @@ class Nouns:
         self._wait(lambda: second.name not in self._cluster.ready_nodes(1), "the second node is lost")
         self._ask("DELETE", f"/nodes/{second.name}?force=true")
 
-    def _deploy_stack(self) -> None:
-        source = {"file": COMPOSE}
+    def _deploy_stack(self, file: str) -> None:
+        source = {"file": file}
         read = self._ask("POST", "/stacks/blog/compose", source)
         self._ask("PUT", "/stacks/blog", {"compose": read["compose"], "source": source})
 
     def _install_chart(self) -> None:
-        packed = io.BytesIO()
-        with tarfile.open(fileobj=packed, mode="w:gz") as archive:
-            for name, text in CHART.items():
-                member = tarfile.TarInfo(name)
-                member.size = len(text)
-                archive.addfile(member, io.BytesIO(text.encode()))
-        chart = {"chart": "notes", "archive": base64.b64encode(packed.getvalue()).decode()}
+        chart = {"chart": "notes", "archive": base64.b64encode(_pack(CHART)).decode()}
         self._ask("POST", "/helm/releases", {**chart, "name": "notes", "values": {"a": "one"}})
 
     def _use_tokens(self) -> None:
@@ -332,6 +366,39 @@ class Nouns:
         self._wait(lambda: self._ask("GET", "/apps/paused")["running_replicas"], "the replica that is stopped next")
         self._ask("POST", "/apps/paused/stop")
         self._wait(lambda: not self._ask("GET", "/apps/paused")["containers"], "the end of that replica")
+
+    def _use_level_5(self) -> None:
+        for method, path, body in OF_LEVEL_5:
+            self._ask(method, path, body)
+        # Only a second deploy leaves a checkpoint, and only a second restore keeps data for an undo.
+        self._deploy_stack(COMPOSE.replace("Grüße", "Grüße 😀"))
+        for text in ("first", "second"):
+            self._ask("PUT", "/volumes/photos/restore", content=_pack({"file": text}))
+        self._verify_incremental_backup()
+        self._add_chat_receivers()
+        self._wait(lambda: self._ask("GET", "/domains/own.example.com")["answering_nodes"], "the report of the domain")
+
+    def _verify_incremental_backup(self) -> None:
+        target, path = {"type": "directory", "path": str(self._scratch)}, "/backup-schedules/verified"
+        schedule = {"name": "verified", "volume": "photos", "schedule": "0 4 1 7 *", "target": target}
+        self._ask("POST", "/backup-schedules", {**schedule, "incremental": True, "verify_schedule": "0 5 1 7 *"})
+        self._ask("POST", f"{path}/run")
+        self._wait(lambda: self._ask("GET", path)["status"] == "succeeded", "the backup")
+        self._ask("POST", f"{path}/verify")
+        self._wait(lambda: self._ask("GET", path)["verification"] == "succeeded", "its verification")
+
+    def _add_chat_receivers(self) -> None:
+        url = self._servers.enter_context(served(Server({"(GET|POST) /.*": lambda request, match: {}}), self._address))
+        for name, value in {"chat-url": f"{url}/hook", "bot-token": "123:token"}.items():
+            self._ask("POST", "/security/secrets/create", {"name": name, "value": value})
+        targets = {
+            "discord": {"secret": "chat-url"},
+            "telegram": {"secret": "bot-token", "chat_id": -100, "url": url},
+            "ntfy": {"topic": "alerts", "url": url},
+            "heartbeat": {"secret": "chat-url", "interval": "1h"},
+        }
+        for kind, target in targets.items():
+            self._ask("POST", "/alert-receivers", {"name": kind, kind: target})
 
     def _use_cloud(self) -> None:
         url = self._servers.enter_context(served(Servers(), self._address))
