@@ -1,7 +1,7 @@
 """The wording of refusals.
 
-Refusals are part of the fingerprint and of the audit log, so all nodes must word them equally. While nodes of the
-latest release may be in the cluster, refusals have its wording.
+Refusals are part of the fingerprint and of the audit log, so all nodes must word them equally. While nodes of
+version 0.2.0 may be in the cluster, refusals have its wording.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ RELEASED = {
     "delete it and deploy it as ": "delete it and deploy it anew as ",
     "has not reported its capabilities": "has not told what its machine has",
 }
-"""Today's phrases, and those of the latest release."""
+"""Today's phrases, and those of version 0.2.0."""
 
 
 def reworded(refusal: Refusal, feature_level: int) -> Refusal:

@@ -19,7 +19,7 @@ from statistics import median
 import httpx2
 
 from tests.support.cluster import Cluster
-from tests.support.released import RELEASES, released_program
+from tests.support.released import LAST_RELEASE, released_program
 from tests.support.waiting import wait_until
 
 _FIRST_PORT = 18400
@@ -67,7 +67,7 @@ def main() -> None:
     settings = parser.parse_args()
     pairs = defaultdict(list)
     with tempfile.TemporaryDirectory() as folder:
-        release = RELEASES[max(RELEASES)]
+        release = LAST_RELEASE
         program = released_program(Path(folder, "released"), release)
         # The tests' clusters do not watch for late crashes, but users' do.
         with (

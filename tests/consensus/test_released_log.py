@@ -25,10 +25,10 @@ from tests import stored
 from tests.consensus.making import ADMIN, CLUSTER, Feed
 from tests.consensus.random_commands import random_command
 from tests.consensus.replay import replay_in_process, replayed
-from tests.support.released import LAST_LEVEL, ROOT
+from tests.support.released import ROOT
 
 NOT_RECORDED = {
-    *("task_volumes", "volume_adoptions", "kept_copies", "discarded_copies", "update_snapshots", "volume_groups"),
+    *("task_volumes", "volume_adoptions", "discarded_copies", "update_snapshots", "volume_groups"),
     *("mirror_discards", "provider_users", "export_marks", "reboots", "addresses", "image_checks", "previews"),
     "upgrades",
 }
@@ -60,14 +60,14 @@ def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path)
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_the_last_release_gets_the_same_from_random_commands(released_consensus: Path, seed: int) -> None:
+def test_a_release_gets_the_same_from_random_commands(released_consensus: Path, released_level: int, seed: int) -> None:
     """While a cluster is upgraded, nodes of both versions apply the same entries."""
     rng, feed = random.Random(seed), Feed()
-    feed.accepted(FoundCluster(replace(CLUSTER, feature_level=LAST_LEVEL), ADMIN))
+    feed.accepted(FoundCluster(replace(CLUSTER, feature_level=released_level), ADMIN))
     for _ in range(3000):
-        if compute_level(command := random_command(rng, feed.state)) <= LAST_LEVEL:
+        if compute_level(command := random_command(rng, feed.state)) <= released_level:
             feed(command)
-    assert feed.state.feature_level == LAST_LEVEL
+    assert feed.state.feature_level == released_level
     there = replay_in_process(feed.entries, PYTHONPATH=str(released_consensus))
     for entry, one, other in zip(feed.entries, replayed(feed.entries), there, strict=True):
         assert one == other, decode(entry)
@@ -84,6 +84,6 @@ def list_texts(root: Path) -> set[str]:
     return texts
 
 
-def test_the_texts_of_the_last_release_are_kept(released_consensus: Path) -> None:
+def test_the_texts_of_a_release_are_kept(released_consensus: Path) -> None:
     """They are part of the fingerprint. Better wording needs a feature level: see consensus/apply/wording.py."""
     assert list_texts(released_consensus) - list_texts(ROOT) == set()

@@ -1,4 +1,4 @@
-"""Rows that the last release can store have the bytes that it gives them, however their structs have grown since."""
+"""Rows that a release can store have the bytes that it gives them, however their structs have grown since."""
 
 import enum
 import random
@@ -39,7 +39,7 @@ RENAMED = {
     "RunState": "PipelineRunStatus",
     "RunStatus": "JobRunStatus",
 }
-"""Today's names of the last release's modules and types."""
+"""Today's names of released modules and types."""
 MOVED = {"Person": "consensus.model.ownership"}
 """The modules of types that have left theirs."""
 list_fields = cache(msgspec.structs.fields)
@@ -54,7 +54,7 @@ class Release:
     encode_row: Callable[[str, Any, Struct], bytes]
 
     def __repr__(self) -> str:
-        return "the last release"
+        return "the release"
 
 
 @pytest.fixture(scope="module")
@@ -113,7 +113,7 @@ def find_todays(kind: type) -> Any:
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=60)
-def test_rows_and_outcomes_have_the_bytes_of_the_last_release(release: Release, seed: int):
+def test_rows_and_outcomes_have_the_bytes_of_a_release(release: Release, seed: int):
     rng = random.Random(seed)
     for table, kind in release.rows.items():
         old, new = make_twins(kind, rng)

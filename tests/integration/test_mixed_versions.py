@@ -18,15 +18,18 @@ from tests.support.apps import deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.leaders import catch_up, wait_all_voting
-from tests.support.released import LAST_RELEASE, released_program
+from tests.support.released import LAST_RELEASE, RELEASES, released_program
 
 pytestmark = pytest.mark.docker
 _NAMES = (f"made-{number}" for number in itertools.count())
 
 
 @pytest.mark.timeout(1200)
-def test_all_nodes_use_each_other_in_each_mix_of_versions(docker_host: str, tmp_path: Path, figure: Any) -> None:
-    program = released_program(tmp_path / "released", LAST_RELEASE)
+@pytest.mark.parametrize("release", [RELEASES[4], LAST_RELEASE])
+def test_all_nodes_use_each_other_in_each_mix_of_versions(
+    docker_host: str, tmp_path: Path, release: str, figure: Any
+) -> None:
+    program = released_program(tmp_path / "released", release)
     options = ["--lost-after", "60s", "--overlay", "off"]
     settings = {"runtime": "docker", "docker_host": docker_host, "program": program, "executed": True}
     with Cluster(data_dir=tmp_path / "cluster", options=options, **settings) as cluster:
@@ -99,7 +102,7 @@ def use_node(cluster: Cluster, caller: int, target: int) -> None:
         assert get(f"/volumes/{app}/usage")["files"] == 1
         archive = send("GET", f"/volumes/{app}/backup").content
         send("POST", f"/volumes/{app}/clone", 201, json={"name": clone})
-        # A released node does not wait for its caller's log index.
+        # A node of version 0.4.0 does not wait for its caller's log index.
         catch_up(cluster)
         send("PUT", f"/volumes/{clone}/restore", content=archive)
         send("POST", f"/volumes/{clone}/move", json={"node": cluster.node(caller).name})

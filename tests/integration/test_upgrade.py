@@ -11,7 +11,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.features import FINDINGS, LEVEL
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from consensus.replica.fingerprint import Fingerprint
@@ -21,12 +21,14 @@ from tests.support.apps import Sleeper, containers, delete, deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.constant_requests import Requests
 from tests.support.leaders import NOT_YET, catch_up, wait_all_voting
-from tests.support.released import LAST_LEVEL, LAST_RELEASE, RELEASES, released_program
+from tests.support.released import LAST_LEVEL, RELEASES, released_program
 from tests.support.waiting import wait_until
 
 NEWER = [sys.executable, "-m", "tests.support.newer_daemon"]
 KINDS = {"loop": "crash_loop", "wrong": "wrong_port"}
 """The apps that fail, each with its finding."""
+each_recent_release = pytest.mark.parametrize("old_level", [FINDINGS - 1, LAST_LEVEL], ids=RELEASES.get)
+"""The last release, and the last one that reports findings only in the text of messages."""
 LISTEN_ELSEWHERE = (sys.executable, "-c", "import socket; socket.create_server(('127.0.0.1', 0)).accept()")
 
 
@@ -123,11 +125,12 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
 
 
 @pytest.mark.timeout(600)
-def test_the_last_release_is_upgraded_under_requests_with_failing_replicas_on_both_versions(
-    tmp_path: Path, figure: Any
+@each_recent_release
+def test_a_release_is_upgraded_under_requests_with_failing_replicas_on_both_versions(
+    tmp_path: Path, old_level: int, figure: Any
 ) -> None:
     """Each node has a replica that serves, one that keeps crashing, and one with the wrong port."""
-    program = released_program(tmp_path / "released", LAST_RELEASE)
+    program = released_program(tmp_path / "released", RELEASES[old_level])
     options = ["--preset", "local", "--lost-after", "30s"]
     with Cluster(data_dir=tmp_path / "cluster", options=options, program=program, executed=True) as cluster:
         wait_all_voting(cluster)
@@ -163,13 +166,13 @@ def test_the_last_release_is_upgraded_under_requests_with_failing_replicas_on_bo
             for each in cluster.nodes:
                 wait_for_findings(cluster, each.number)
             if node is not cluster.nodes[-1]:
-                assert level(cluster, node.number) == LAST_LEVEL
+                assert level(cluster, node.number) == old_level
                 compare_replicas(cluster, tmp_path)
         wait_until(lambda: level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
         wait_until(lambda: has_stored_finding(cluster, tmp_path), 60, "a finding in the state", poll_s=1)
         compare_replicas(cluster, tmp_path)
         assert "state_differs" not in cluster.log_tails(100_000)
-        figure(f"{answered} requests during the upgrade from {LAST_RELEASE}, and none failed")
+        figure(f"{answered} requests during the upgrade from {RELEASES[old_level]}, and none failed")
 
 
 def wait_for_findings(cluster: Cluster, number: int) -> None:
@@ -196,9 +199,10 @@ def fetch_image(cluster: Cluster, number: int, folder: Path) -> snapshot.Image:
 
 
 @pytest.mark.soak
-def test_the_last_release_runs_on_what_a_trial_has_written(tmp_path: Path) -> None:
+@each_recent_release
+def test_a_release_runs_on_what_a_trial_has_written(tmp_path: Path, old_level: int) -> None:
     """The only node leads during its trial, so the new version writes log entries, snapshots, and files of replicas."""
-    program = released_program(tmp_path / "released", LAST_RELEASE)
+    program = released_program(tmp_path / "released", RELEASES[old_level])
     before, during, after = Sleeper("before"), Sleeper("during"), Sleeper("after")
     with Cluster(
         data_dir=tmp_path / "c", nodes=1, options=["--preset", "local"], program=program, executed=True
@@ -216,7 +220,7 @@ def test_the_last_release_runs_on_what_a_trial_has_written(tmp_path: Path) -> No
                 create_secret(client, 201, f"s{number}")
         wait_until(lambda: list((node.data_dir / "raft").rglob("*snapshot*")), 60, "a snapshot")
         began = running(before, during)
-        assert (len(began), level(one, 1), node.sigterm()) == (2, LAST_LEVEL, 0)
+        assert (len(began), level(one, 1), node.sigterm()) == (2, old_level, 0)
         node.argv = released
         node.start()
         wait_all_voting(one)

@@ -1,4 +1,4 @@
-"""The sentences of older nodes are read as the last release read them, and those of current nodes not at all."""
+"""The sentences of older nodes are read as version 0.4.0 read them, and those of current nodes not at all."""
 
 from importlib import import_module
 from pathlib import Path
