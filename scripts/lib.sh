@@ -34,11 +34,27 @@ can_apt_install() { [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; }
 
 has_package() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q ' installed$'; }
 
+# Runs apt-get quietly, and waits while another program has one of its locks. DPkg::Lock::Timeout does not cover the
+# locks of the lists and the downloads.
+run_apt() {
+  local output lock waited_s=0 limit_s=600
+  until output=$(LANGUAGE=en quietly apt-get "$@" 2>&1); do
+    lock=$(sed -n 's/^E: Could not get lock //p' <<<"$output")
+    if [ -z "$lock" ] || [ "$waited_s" -ge "$limit_s" ]; then
+      say "$output"
+      return 1
+    fi
+    [ "$waited_s" -gt 0 ] || say "waiting up to $limit_s s for apt's lock $lock"
+    waited_s=$((waited_s + 5))
+    sleep 5
+  done
+}
+
 apt_install() {
   say "installing: $*"
   export DEBIAN_FRONTEND=noninteractive
-  [ -n "${APT_LISTS_ARE_FRESH-}" ] || quietly apt-get update || return
-  quietly apt-get install -y --no-install-recommends "$@"
+  [ -n "${APT_LISTS_ARE_FRESH-}" ] || run_apt update || return
+  run_apt install -y --no-install-recommends "$@"
 }
 
 # Sets $tsc and $biome to TypeScript's compiler and to a linter, which check the dashboard's scripts. Fails without npm.

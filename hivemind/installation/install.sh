@@ -19,6 +19,7 @@ pool_mount=/var/lib/hivemind-disk
 fstab=/etc/fstab
 unit=/etc/systemd/system/hivemind.service
 watcher_unit=/etc/systemd/system/hivemind-swap.service
+apt_wait_s=600
 PATH=$PATH:/usr/sbin:/sbin
 
 usage() {
@@ -189,11 +190,33 @@ find_offer() {
   fi | read_version
 }
 
+# Runs apt-get as `quietly` does, and waits while another program has one of its locks, as cloud-init and
+# unattended-upgrades do on a new server. DPkg::Lock::Timeout does not cover the locks of the lists and the downloads.
+run_apt() {
+  if [ "$dry" ]; then
+    run apt-get -q "$@"
+    return
+  fi
+  announced=''
+  until output=$(LANGUAGE=en DEBIAN_FRONTEND=noninteractive apt-get -q "$@" 2>&1 </dev/null); do
+    lock=$(printf '%s\n' "$output" | sed -n 's/^E: Could not get lock //p')
+    if [ -z "$lock" ] || [ "$apt_wait_s" -le 0 ]; then
+      say "$output"
+      # Otherwise a new node would go on without its optional packages, and so without a storage pool.
+      [ -z "$lock" ] || [ "$member" ] || fail "apt is still locked: install again when the other program has finished"
+      return 1
+    fi
+    [ "$announced" ] || say "Waiting up to $apt_wait_s s for apt's lock $lock"
+    announced=1 apt_wait_s=$((apt_wait_s - 5))
+    sleep 5
+  done
+}
+
 refresh_offers() {
   [ -z "$refreshed" ] && has apt-get || return 0
   refreshed=1
   # Without some of its sources, apt still knows the packages of the others.
-  quietly apt-get -q update || say "going on with the packages that apt knows"
+  run_apt update || say "going on with the packages that apt knows"
 }
 
 # need WHAT VERSION PACKAGE...: adds the first package that is offered in that version or a newer one to $missing.
@@ -335,7 +358,7 @@ try_packages() {
   say "Installing packages: $*"
   if has apt-get; then
     refresh_offers
-    quietly env DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends "$@"
+    run_apt install -y --no-install-recommends "$@"
   elif has dnf; then
     quietly dnf -q install -y "$@"
   else
