@@ -70,6 +70,14 @@ class Session(Struct, frozen=True, dict=True):
         saved = read_saved_token()
         return None if saved is None else Token(saved)
 
+    def add_namespace(self, name: str) -> str:
+        """Return `name` with the chosen namespace, unless it has its own.
+
+        A request has only one namespace, which is that of the name in its path. A second name that may be in another
+        namespace needs this.
+        """
+        return name if self.namespace is None or "/" in name else f"{self.namespace}/{name}"
+
     @property
     def servers(self) -> list[str]:
         return [server.strip() for server in self.server.split(",") if server.strip()]

@@ -301,7 +301,7 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
             schedule = await change_own(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
-        body: dict[str, Any] = {"schedule": name, "backup": backup, "node": node}
+        body: dict[str, Any] = {"schedule": session.add_namespace(name), "backup": backup, "node": node}
         preview = await announce_loss(client, target, "Restore it?", yes=yes, first="", **body)
         # The schedule may make a newer backup while the question waits.
         body["backup"] = backup or preview.get("source")

@@ -179,6 +179,7 @@ def restore(
     """
     if replaces and new_name is not None:
         raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
+    schedule = schedule and session.add_namespace(schedule)
     session, row = _find_own(session, name)
     path = f"/databases/{path_part(row['name'])}/restore"
     body = {"to": to.isoformat(), "replace": replaces, "new_name": new_name, "schedule": schedule}
