@@ -5,4 +5,5 @@ data_placement.py  keeps the data of volumes on the nodes of their tenant
 numbers.py       warns of numbers that would delete history, end a protection or fill a limit at once
 image_checks.py  asks the security policies about the images of a request, before its command is proposed
 pipeline_runs.py  what a run that deploys a stack may ask of the API
+secret_references.py  refuses secret references that a container would get as literal text
 """

@@ -278,7 +278,7 @@ def _prepare(
         propose=propose,
         state_before=after,
     )
-    call.depth, call.warnings = batch.depth + 1, batch.warnings
+    call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
     return route, call
 
 

@@ -18,6 +18,7 @@ from api.admission.data_placement import admit_placement
 from api.admission.host_access.admission import admit
 from api.admission.host_access.programs import Author
 from api.admission.pipeline_runs import admit_commit, admit_from_run, admit_variables
+from api.admission.secret_references import admit_references
 from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity
 from api.auth.journal import Journal
@@ -121,8 +122,10 @@ class Call:
         headers: by lowercase name.
         image_warnings: those of security policies about the images of the proposed commands.
         span: names the span of the request; "" if it is not traced.
-        warnings: about odd numbers. They are added to the answer, and the operations of a batch share them.
+        warnings: those of admission. They are added to the answer, and the operations of a batch share them.
         depth: in how many batches this operation is.
+        is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
+            then keep their unresolved secret references.
     """
 
     def __init__(
@@ -167,6 +170,7 @@ class Call:
         self.image_warnings: list[str] = []
         self.span = ""
         self.depth = 0
+        self.is_recovery = False
         self.warnings: list[str] = []
 
     @property
@@ -303,6 +307,8 @@ class Call:
         admit_from_run(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         admit_variables(self.state, self.author, command, self.now_s)
+        if not self.is_recovery:
+            self.warnings += admit_references(self.state, self.reach, command, self.deps.secret_values.open)
         return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 
     async def submit_batch(self, parts: Sequence[tuple[Call, AnyCommand]], *, target: str) -> AnyOutcome:

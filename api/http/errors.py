@@ -2,6 +2,7 @@
 
 ApiError
 ├── InvalidRequest          400 invalid_request
+│   └── UnresolvedReference
 ├── AuthenticationFailed    401 authentication_failed
 │   └── CodeRequired        401 code_required
 ├── PermissionDenied        403 permission_denied
@@ -85,6 +86,10 @@ class ApiError(Exception):
 
 class InvalidRequest(ApiError):
     status, code = 400, "invalid_request"
+
+
+class UnresolvedReference(InvalidRequest):
+    """A container would get a secret reference as literal text."""
 
 
 class AuthenticationFailed(ApiError):

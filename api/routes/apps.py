@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.admission import image_checks
 from api.admission.host_access.admission import authorise_spec
 from api.admission.host_access.quota import refuse_replica_volumes
+from api.admission.secret_references import admit_spec
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -141,6 +142,7 @@ async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: b
     before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
     authorise_spec(call.state, call.author, spec, None if before is None else before.spec, spec.update_strategy)
     refuse_replica_volumes(call.state, spec)
+    call.warnings += admit_spec(call.state, spec, None if before is None else before.spec, call.deps.secret_values.open)
     plan = call.deps.plan_deploy
     planned = await plan(spec, call.reach.namespaces, updates)
     if isinstance(planned, Refusal):

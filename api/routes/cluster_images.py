@@ -10,6 +10,7 @@ from msgspec import Struct
 from api.admission.host_access.admission import authorise_values
 from api.admission.host_access.delegates import authorise_image
 from api.admission.host_access.programs import Author
+from api.admission.secret_references import refuse_any_reference
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.http.body import explain
@@ -123,6 +124,7 @@ async def build(call: Call) -> Stream:
     call.identity.authorise_in(need, request.namespace)
     author = Author(call.identity, call.identity.without_run.reach(need))
     authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
+    refuse_any_reference(request.options, "options")
     for image in request.images:
         authorise_image(call.state, author, request.namespace, image)
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)

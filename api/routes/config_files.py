@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
+from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
@@ -139,6 +140,7 @@ async def update(call: Call) -> Response:
     content = None
     if body.content is not None:
         content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
+        admit_content(call.state, "config_files", key, "content", content)
     await call.propose(
         UpdateConfigFile(
             name=key, by=call.identity.username, content=content, description=body.description, labels=body.labels

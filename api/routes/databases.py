@@ -213,6 +213,7 @@ async def restore_database(call: Call) -> Response:
         spec = spec if restored.image is None else apply_server_image(spec, data.volume, restored.image)
         row = Volume(name=volume, namespace=spec.namespace, created_at_s=call.now_s, node_id=node_id)
         await call.propose(CreateVolume(volume=row, engine_name=restored.engine_name))
+        call.is_recovery = True
         await call.follow_up().propose(DeployApp(_make_beside(call, spec, name, restored.directory)))
         argument = in_command(name, spec.namespace)
         message = (

@@ -12,6 +12,7 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
+from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
@@ -182,6 +183,7 @@ async def update(call: Call) -> Response:
     if value is None:
         await call.propose(command)
     else:
+        admit_content(call.state, "secrets", row.name, "value", value)
         version = await _add_version(call, command, value)
     return Response(NewestVersionAnswer(name=short(row.name), version=version, message=message))
 

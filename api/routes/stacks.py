@@ -153,6 +153,7 @@ async def revert_stack(call: Call) -> Response:
         failure = FailedDeploy(names=list(body.failed), began_at_s=0.0 if files is None else files.updated_at_s)
         checkpoint = StackCheckpoint(stack=name, id=make_id(), before=before or ReplacedObjects(), failure=failure)
     more = await plan_earlier_files(call, name, known.before.files_version)
+    call.is_recovery = body.failed is not None
     done = await carry_out(call, planned, more, SetStackCheckpoint(name, checkpoint))
     message = "Stack is returning to what it was before"
     return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=warnings))

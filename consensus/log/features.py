@@ -624,6 +624,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.COMMITS_UNCONFIRMED: DATABASES,
     AlertKind.ARCHIVE_LATE: DATABASES,
     AlertKind.ARCHIVE_GAP: DATABASES,
+    AlertKind.UNRESOLVED_SECRET: 6,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

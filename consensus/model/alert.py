@@ -64,6 +64,7 @@ class AlertKind(enum.StrEnum):
     COMMITS_UNCONFIRMED = "commits-unconfirmed"
     ARCHIVE_LATE = "archive-late"
     ARCHIVE_GAP = "archive-gap"
+    UNRESOLVED_SECRET = "unresolved-secret"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

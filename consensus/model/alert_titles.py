@@ -50,6 +50,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.COMMITS_UNCONFIRMED: "No copy confirms the commits of {subject}",
     AlertKind.ARCHIVE_LATE: "WAL archive of {subject} is late",
     AlertKind.ARCHIVE_GAP: "WAL archive of {subject} has a gap",
+    AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
 }
 """`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
 _WITHOUT_KIND = "Notice"

@@ -13,7 +13,7 @@ from typing import TypeVar
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL, AppSpec
 from consensus.model.mounts import ScratchMount, VolumeMount, mount_paths, normal
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
@@ -22,7 +22,6 @@ C = TypeVar("C", bound=AppSpec | SideContainer)
 
 APP_LABEL, PATH_LABEL = "hivemind.anonymous.app", "hivemind.anonymous.path"
 """Labels that tell users what an anonymous volume was created for. They stay when the app is deleted."""
-_RELEASE_LABEL = "hivemind.release"
 
 
 class AnonymousMount(Struct, frozen=True):
@@ -101,7 +100,7 @@ def keeps_image_volumes(spec: AppSpec) -> bool:
 
     The pods of Helm releases that were installed before `image_volumes` existed are known by their label.
     """
-    return spec.image_volumes == "keep" and _RELEASE_LABEL not in spec.labels
+    return spec.image_volumes == "keep" and RELEASE_LABEL not in spec.labels
 
 
 def anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = ()) -> list[str]:
@@ -148,7 +147,7 @@ def upgraded(spec: AppSpec) -> AppSpec:
     Before, anonymous volumes were stored as scratch directories. A compose file has no other way to ask for an unnamed
     scratch directory on disk.
     """
-    if _RELEASE_LABEL in spec.labels:
+    if RELEASE_LABEL in spec.labels:
         return replace(spec, image_volumes="discard")
     if STACK_LABEL not in spec.labels:
         return spec

@@ -26,6 +26,7 @@ from consensus.model.workload import PortNumber, WorkloadSpec
 MAX_REPLICAS = 100_000
 DRAIN_TIMEOUT_S = 1.0
 """The default for apps with ports: longer than a commit takes to reach every node."""
+RELEASE_LABEL = "hivemind.release"
 STACK_LABEL = "hivemind.stack"
 """The label of the apps of a stack; its value is the stack's name."""
 EndpointMode = Literal["vip", "dnsrr"]

@@ -10,8 +10,20 @@ from collections.abc import Mapping
 
 PREFIX = "HIVEMIND_SECRET_"
 REFERENCE = re.compile(rf"\$\(({PREFIX}\w+)\)")
+VARIABLES_SECRET = "hivemind.variables"
+"""The secret with the values for the references in a namespace's files, in the form of ``.env``."""
+SHORTEST = 4
+"""A shorter value is in too many texts by chance. The logs of runs have the same limit."""
+EXPANDED_FIELDS = frozenset({
+    "command", "args", "entrypoint", "env", "labels", "health_check", "startup_check", "readiness_check", "post_start",
+    "pre_stop", "http", "path", "headers", "update_strategy", "hooks", "pre", "post", "rollback",
+})  # fmt: skip
+"""The fields in which nodes expand references, with the fields that lead to them."""
 
 
 def expand(text: str, variables: Mapping[str, str]) -> str:
-    """Return `text` with the values of its references. Unknown ones stay."""
+    """Return `text` with the values of its references.
+
+    Unknown ones stay: the API refuses them, but apps that version 0.5.0 accepted must still start.
+    """
     return REFERENCE.sub(lambda found: variables.get(found[1], found[0]), text) if PREFIX in text else text

@@ -39,6 +39,7 @@ replica_volumes.py  the volumes that belong to one replica of an app each: `data
 sealed.py           where the replicated state has values that the member key seals
 stop_order.py       the order in which apps that are stopped or deleted together end
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
+unresolved_references.py  the secret references that a container would get as literal text, and their fix
 update_snapshots.py which snapshots are due before updates, and which are in use
 copy_records.py     questions about the copies of volumes' data, and the words for users about them
 volume_groups.py    which volumes are mounted together, and how many copies they are to have

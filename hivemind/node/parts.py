@@ -42,6 +42,7 @@ from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.image_updates import ImageWatcher
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.owner_alerts import OwnerWatcher
+from hivemind.orchestrator.reference_alerts import ReferenceWatcher
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
@@ -154,6 +155,9 @@ class Parts:
             wall_s=clock.now_s,
         )
         self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
+        self._reference_watcher = ReferenceWatcher(
+            core.fsm, core.leader_proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
+        )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         if tls is not None:
             keys.ca_rotator.renew_api = tls.renew
@@ -190,6 +194,7 @@ class Parts:
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("image-updates", self._image_watcher.run),
             Part("owners", self._owner_watcher.run),
+            Part("secret-references", self._reference_watcher.run),
             Part("reboots", self._reboots.run),
             Part("reboot-command", self._machine.run),
             *self.containers.list_parts(),

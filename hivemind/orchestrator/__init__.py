@@ -33,6 +33,7 @@ runs.py             starts the attempts of a run, and ends it
 backups.py          starts backups by schedule; verifications.py: has them read back
 rewinding.py        brings back the schedules that have run ahead with a wrong clock
 undo_copies.py      ends the copies that were kept to undo a restore
+reference_alerts.py  alerts about apps and jobs with unresolved secret references
 owner_alerts.py     alerts about objects that have stopped for lack of an owner
 pipelines.py        gives the runs of pipelines to nodes, and ends them
 pipeline_schedules.py  begins those that are due by a schedule

@@ -16,5 +16,6 @@ stages.py     what a deploy leaves until its new services are healthy
 substitutions.py  keeps the values of secret variables out of specs
 takeovers.py  warnings about apps and jobs that leave their stack or Helm release
 volume_policies.py  the copies and the failover that a file asks for its volumes
+unresolved.py refuses files with secret references for which their namespace has no value
 wanted.py     the objects that a stack or manifests ask for
 """

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
-import msgspec
 import trio
 from msgspec import Struct
 from msgspec.structs import replace
@@ -25,6 +24,7 @@ from api.formats.apply.previews import adapt_to_preview
 from api.formats.apply.stages import Stage, hold_back
 from api.formats.apply.substitutions import Variables, conceal
 from api.formats.apply.takeovers import note_takeovers
+from api.formats.apply.unresolved import find_unresolved, refuse_unresolved
 from api.formats.apply.volume_policies import note_policies
 from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
@@ -49,10 +49,10 @@ from consensus.log.features import (
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
-from consensus.model.secret_references import PREFIX
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.unresolved_references import describe
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -128,6 +128,7 @@ async def deploy(
         raise InvalidRequest("; ".join(map(str, refusals)))
 
     wanted = await _conceal(call, namespace, wanted, secret_variables)
+    await trio.to_thread.run_sync(refuse_unresolved, call.state, namespace, wanted)
     if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
@@ -236,9 +237,9 @@ async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variab
     if not lacked and call.state.feature_level >= SECRET_REFERENCES:
         return await trio.to_thread.run_sync(conceal, wanted, variables)
     why = f"without the permission {lacked[0]}" if lacked else "until all nodes are upgraded"
-    if lacked and PREFIX.encode() in msgspec.json.encode([wanted.workloads, wanted.secrets, wanted.configs]):
-        # The containers would get the references in place of their passwords.
-        raise PermissionDenied(f"the files refer to secret variables, which cannot be filled in {why}")
+    if found := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
+        error = PermissionDenied if lacked else Conflict
+        raise error(f"{describe(found)}: the files refer to secret variables, which cannot be filled in {why}")
     return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
 
 

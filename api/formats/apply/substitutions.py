@@ -6,6 +6,7 @@ see `consensus.model.secret_references`. Pure.
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -21,18 +22,11 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
-from consensus.model.secret_references import PREFIX, REFERENCE, expand
+from consensus.model.secret_references import EXPANDED_FIELDS, PREFIX, REFERENCE, SHORTEST, expand
 from consensus.model.workload import WorkloadSpec
 
-SHORTEST = 4
-"""A shorter value is in too many texts by chance. The logs of runs have the same limit."""
 _SHORTEST_NOTED = 8
 """Files of variables also hold names, tags and ports, about which nobody needs a warning."""
-_FILLED_IN = frozenset({
-    "command", "args", "entrypoint", "env", "labels", "health_check", "startup_check", "readiness_check", "post_start",
-    "pre_stop", "http", "path", "headers", "update_strategy", "hooks", "pre", "post", "rollback",
-})  # fmt: skip
-"""The fields in which nodes expand references, with the fields that lead to them."""
 _OWN_LABELS = "hivemind."
 C = TypeVar("C", bound=ContainerSettings)
 W = TypeVar("W", AppSpec, JobSpec)
@@ -65,6 +59,7 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
         return pattern.sub(lambda found: found[0] if found[1] else f"$({names[found[0]]})", text)
 
     def fill(content: ComposeContent) -> ComposeContent:
+        content = decode_text(content)
         is_text = content.content is not None and content.encoding == "text"
         return replace(content, content=expand(content.content or "", values)) if is_text else content
 
@@ -101,6 +96,18 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
     return replace(wanted, apps=apps, jobs=jobs, secrets=secrets, configs=kept, notes=(*wanted.notes, *notes))
 
 
+def decode_text(content: ComposeContent) -> ComposeContent:
+    """Return `content` as text if it is base64 of a text with references, as in a Kubernetes Secret."""
+    if content.encoding == "text":
+        return content
+    try:
+        text = base64.b64decode("".join((content.content or "").split()), validate=True).decode()
+    except ValueError:
+        # Binary data, or invalid base64 that its operation refuses.
+        return content
+    return replace(content, content=text, encoding="text") if REFERENCE.search(text) else content
+
+
 def _holds(content: ComposeContent, names: Mapping[str, str]) -> bool:
     """Return whether a config file has a secret value. Only texts get variables."""
     return content.encoding == "text" and any(value in (content.content or "") for value in names)
@@ -129,7 +136,7 @@ def _map_texts(value: Any, change: Callable[[str], str]) -> Any:
                 key: item if key.startswith(_OWN_LABELS) else _map_texts(item, change) for key, item in value.items()
             }
         case Struct():
-            names = _FILLED_IN.intersection(value.__struct_fields__)
+            names = EXPANDED_FIELDS.intersection(value.__struct_fields__)
             return replace(value, **{name: _map_texts(getattr(value, name), change) for name in names})
     return value
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.http.body import list_values_at
-from consensus.model.app_spec import AppSpec, Port
+from consensus.model.app_spec import RELEASE_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
@@ -20,7 +20,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 
-OWNER = "hivemind.release"
+OWNER = RELEASE_LABEL
 """Label of the objects that a release created; its value is the release's name."""
 HOOK = "hivemind.hook"
 """Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""

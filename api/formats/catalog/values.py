@@ -12,9 +12,8 @@ from typing import Any
 
 import msgspec
 
-from api.formats.apply.substitutions import SHORTEST
 from api.formats.catalog.model import TemplateVariable
-from consensus.model.secret_references import PREFIX, expand
+from consensus.model.secret_references import PREFIX, SHORTEST, expand
 
 LETTERS = string.ascii_letters + string.digits
 LOWERCASE = string.ascii_lowercase + string.digits

@@ -10,6 +10,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from api.admission.secret_references import refuse_any_reference
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.deploying import DeployedObject, deploy
@@ -84,6 +85,9 @@ async def deploy_project(
     objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
     if not (objects.apps or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
+    # The build itself would be refused, which a dry run must predict.
+    for service, given in body.compose.get("services", {}).items():
+        refuse_any_reference(given.get("build"), f"services.{service}.build")
     objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
     objects = replace(objects, starts=True, pulls=body.pull)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)

@@ -18,24 +18,26 @@ from api.http.errors import Conflict, Unavailable
 from api.specs.secret_values import has_value
 from consensus.model.expansion import TooLarge
 from consensus.model.secret import SecretUnavailable
+from consensus.model.secret_references import VARIABLES_SECRET
 
-NAME = "hivemind.variables"
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "$": "\\$", "\n": "\\n", "\r": "\\r"})
 
 
 def load_variables(call: Call, stack: str) -> dict[str, str]:
     """Raises Conflict if the secret has something else, and Unavailable."""
     try:
-        return parse_env_variables((open_secret(call, stack, NAME) or b"").decode("utf-8-sig"))
+        return parse_env_variables((open_secret(call, stack, VARIABLES_SECRET) or b"").decode("utf-8-sig"))
     except (ComposeError, TooLarge, UnicodeDecodeError):
-        raise Conflict(f"expected lines such as NAME=value in secret {stack}/{NAME}") from None
+        raise Conflict(f"expected lines such as NAME=value in secret {stack}/{VARIABLES_SECRET}") from None
 
 
 def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
     """Return the operation that stores `variables`, by its title; none if they are stored."""
     if variables == load_variables(call, stack):
         return {}
-    return plan_secret(call, stack, NAME, write_variables(variables).encode(), "The stack's passwords and keys")
+    return plan_secret(
+        call, stack, VARIABLES_SECRET, write_variables(variables).encode(), "The stack's passwords and keys"
+    )
 
 
 def write_variables(variables: Mapping[str, str]) -> str:

@@ -48,6 +48,7 @@ from api.http.errors import (
     PreconditionFailed,
     Timeout,
     Unavailable,
+    UnresolvedReference,
     translate,
 )
 from api.views.stack import LABEL
@@ -173,15 +174,15 @@ class Change:
         self.objects = (await self._rehearse_objects()).objects
 
     async def check_rights(self) -> None:
-        """Raise PermissionDenied if a later step would, so that a change that is not allowed does not stop halfway."""
+        """Raise PermissionDenied or UnresolvedReference if a later step would, so that no change stops halfway."""
         rehearsals = [partial(self._rehearse_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
         if self._installs and self._hooks_before:
             rehearsals.append(partial(self._rehearse_objects))
         for rehearse in rehearsals:
             try:
                 await rehearse()
-            except PermissionDenied as error:
-                raise PermissionDenied("; ".join([error.message, *self._hints])) from None
+            except (PermissionDenied, UnresolvedReference) as error:
+                raise type(error)("; ".join([error.message, *self._hints])) from None
             except ApiError as error:
                 # An earlier step may create what is missing. Otherwise, the step itself reports the error.
                 log.debug("a step cannot be rehearsed", release=self.name, error=error.message)

@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from api.formats.apply.substitutions import SHORTEST
 from api.formats.kubernetes.manifests import Document
 from api.http.errors import InvalidRequest
 from consensus.model.container import HIDDEN
+from consensus.model.secret_references import SHORTEST
 
 _FIELDS = ("data", "stringData")
 _SHORTEST_PART = 8

@@ -34,6 +34,7 @@ export const REMEDIES = {
   "backup-unreadable": ["Repair the target, back the volume up now, and verify the new backup.", "volumes"],
   "disk-reverted": ["Check the node's volumes, and restore kept copies or backups that have newer data. Then acknowledge the alert.", "volumes"],
   "clock-wrong": ["Set the machine's clock, and turn on a time service there.", "nodes"],
+  "unresolved-secret": ["Change the password or key in the application, and then deploy the new value.", ""],
   "owner-lost": ["Check the object's settings, and adopt it.", "owners"],
   "pool-failed": ["Repair or replace the disk with the node's storage pool. Volumes with copies go on at other nodes.", "volumes"],
   "failover-waits": ["Start the lost machine, or promote a copy on the volume's page, which shows what would be lost.", "volumes"],

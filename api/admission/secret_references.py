@@ -1,0 +1,129 @@
+"""Refuses changes that would give a container a secret reference as literal text.
+
+The references that an app or job has already only cause a warning, so that it can still be scaled and updated. The
+check is not part of applying a command, because log entries must keep their effect and secrets are sealed there.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.http.errors import Unavailable, UnresolvedReference
+from consensus import commands
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Change, DeploymentStatus
+from consensus.model.namespace import short
+from consensus.model.pipeline import Pipeline
+from consensus.model.secret import SecretUnavailable
+from consensus.model.strategy import Strategy
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import unresolved_references as references
+from consensus.queries.data_uses import list_users
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.unresolved_references import OpenSecret, Unresolved
+from consensus.rights.reach import Reach
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+_Update = tuple[WorkloadSpec, WorkloadSpec | None]
+"""A spec, and the one that it replaces."""
+
+
+def admit_references(state: State, reach: Reach, command: commands.AnyCommand, open_secret: OpenSecret) -> list[str]:
+    """Check the specs that `command` would run, as `admit_spec` does."""
+    if isinstance(command, commands.Batch):
+        return [warning for part in command.commands for warning in admit_references(state, reach, part, open_secret)]
+    if isinstance(command, commands.CreatePipeline | commands.UpdatePipeline):
+        pipeline = command.row.spec if isinstance(command, commands.CreatePipeline) else command.spec
+        refuse_any_reference(pipeline.build_config.build_args, "build_config.build_args")
+    warnings: list[str] = []
+    for spec, before in _list_updates(state, command):
+        # The cluster refuses commands for other namespaces, and a refusal here would reveal what is in them.
+        if reach.holds(spec.namespace) and (before is None or reach.holds(before.namespace)):
+            warnings += admit_spec(state, spec, before, open_secret)
+    return list(dict.fromkeys(warnings))
+
+
+def admit_spec(state: State, spec: WorkloadSpec, before: WorkloadSpec | None, open_secret: OpenSecret) -> list[str]:
+    """Return a warning if `spec` keeps unresolved references in the fields of `before`.
+
+    Raises:
+        UnresolvedReference: it adds one.
+        Unavailable: this node cannot read a secret that it adds.
+    """
+    found = list(references.find_in_fields(spec))
+    known = set(map(_identify, references.find_in_fields(before))) if found else set()
+    added = [each for each in found if _identify(each) not in known]
+    mounted = set() if before is None else set(references.list_mounted_versions(state, before))
+    for version in sorted(set(references.list_mounted_versions(state, spec)) - mounted):
+        try:
+            added += references.find_in_version(state, version, open_secret)
+        except SecretUnavailable as error:
+            raise Unavailable(str(error)) from None
+    if added:
+        raise UnresolvedReference(f"{references.describe(added)}. {references.advise_for_spec(spec.namespace, added)}")
+    warning = f"{short(spec.name)} keeps the {references.describe(found)}; `hivemind alert ls` shows the fix"
+    return [warning] if found else []
+
+
+def admit_content(state: State, table: str, key: str, field: str, content: bytes) -> None:
+    """Check a new version of a secret or config file, which its users get without a deploy.
+
+    One that nothing uses is checked when a container mounts it: a stack's stored files hold references on purpose.
+    """
+    if any(references.find_in_content(content, field)) and list_users(state, table, key):
+        refuse_any_reference(content.decode(errors="replace"), field)
+
+
+def refuse_any_reference(value: object, place: str) -> None:
+    """Raise UnresolvedReference if `value`, in which nothing expands references, has one."""
+    if found := list(references.find_in_fields(value, place)):
+        raise UnresolvedReference(f"{references.describe(found)}. {references.advise_removal(found)}")
+
+
+def _identify(reference: Unresolved) -> tuple[str, str]:
+    """Ignore the position in the innermost list, which changes when a command gets another argument."""
+    return re.sub(r"\[[0-9]+\]\Z", "", reference.place), reference.variable
+
+
+def _list_updates(state: State, command: commands.AnyCommand) -> Iterator[_Update]:
+    match command:
+        case commands.DeployApp() | commands.CreateJob():
+            yield command.spec, None
+        case commands.UpdateJob() if job := state.jobs.get(command.spec.name):
+            yield command.spec, job.spec
+        case commands.CreateDeployment() if app := state.apps.get(command.app):
+            yield from _apply_change(app.spec, command.change, command.strategy)
+        case commands.ExecuteDeployment() | commands.RollbackDeployment():
+            row = state.deployments.get(command.deployment_id)
+            if row is None or (app := state.apps.get(row.app)) is None:
+                return
+            if isinstance(command, commands.ExecuteDeployment):
+                if row.status is DeploymentStatus.PENDING:
+                    yield from _apply_change(app.spec, row.change, row.strategy)
+            elif row.status is DeploymentStatus.COMPLETED and (old := state.specs.get((row.app, row.old_revision))):
+                yield old, app.spec
+        case commands.CreatePipeline():
+            yield from _apply_pipeline(state, command.row)
+        case commands.UpdatePipeline() if pipeline := state.pipelines.get(command.name):
+            yield from _apply_pipeline(state, replace(pipeline, spec=command.spec))
+
+
+def _apply_change(before: AppSpec, change: Change, strategy: Strategy | None) -> Iterator[_Update]:
+    spec = change.spec or replace(
+        before, env={**before.env, **(change.environment or {})}, labels={**before.labels, **(change.labels or {})}
+    )
+    yield spec, before
+    if strategy is not None and strategy.hooks is not None:
+        yield replace(spec, update_strategy=strategy), before
+
+
+def _apply_pipeline(state: State, pipeline: Pipeline) -> Iterator[_Update]:
+    """Yield what the pipeline's runs would deploy, which they do without a request."""
+    if (config := pipeline.spec.deployment_config) is not None:
+        app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+        before = AppSpec(name=pipeline.app, namespace=pipeline.namespace, image="") if app is None else app.spec
+        yield from _apply_change(before, Change(labels={"environment": config.environment}), config.strategy)

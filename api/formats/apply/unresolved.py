@@ -1,0 +1,32 @@
+"""Refuses files with secret references for which their namespace has no value. Pure.
+
+Admission checks each changed object, too. This check covers the unchanged ones, and names all variables at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.formats.apply.substitutions import decode_text
+from api.formats.apply.wanted import Wanted
+from api.http.errors import UnresolvedReference
+from consensus.queries.unresolved_references import Unresolved, advise_for_files, describe, find_in_fields
+from consensus.store.state import State
+
+
+def refuse_unresolved(state: State, namespace: str, wanted: Wanted) -> None:
+    """Raise UnresolvedReference if `wanted`, which has got the namespace's secret variables, still needs one."""
+    if found := list(find_unresolved(wanted)):
+        raise UnresolvedReference(f"{describe(found)}. {advise_for_files(state, namespace, found)}")
+
+
+def find_unresolved(wanted: Wanted) -> Iterator[Unresolved]:
+    for spec in wanted.workloads:
+        yield from (replace(each, place=f"{each.place} of {spec.name}") for each in find_in_fields(spec))
+    for name, volume in wanted.volumes.items():
+        yield from (replace(each, place=f"{each.place} of volume {name}") for each in find_in_fields(volume))
+    for noun, contents in (("secret", wanted.secrets), ("config file", wanted.configs)):
+        for name, content in contents.items():
+            yield from find_in_fields(decode_text(content).content, f"{noun} {name}", defined=())
