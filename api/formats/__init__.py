@@ -10,5 +10,6 @@ kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config file
 go_yaml.py     YAML as Helm and kubectl read and write it, with https://pkg.go.dev/sigs.k8s.io/yaml
 push_hooks.py  reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pushes
 pull_request_hooks.py  reads those about pull requests
+route_defaults.py  the route defaults shared by the importers of files written for Traefik
 text_files.py  decodes text files in the encodings that editors write
 """

@@ -24,12 +24,12 @@ from api.formats.compose.traefik_labels import Declared, Middlewares, Options, c
 from api.formats.compose.traefik_overlaps import ALWAYS, Claim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
 from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
-from consensus.model.http_route import AUTO, NO_TIMEOUT, OFF, HttpRoute, Redirect, ascii_domain
+from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
+from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
 from consensus.model.route_login import RouteLogin
 
-_DEFAULT_PORT = 80
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
 _ROUTER_OPTION = re.compile(
     r"rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.certresolver|\.domains.*)?"
@@ -160,7 +160,7 @@ def _add_routes(
     if is_served:
         given = backends.choose(options)
         port = _choose_port(given, backends.ports)
-        settings |= {**_translate_balancing(given), "port": port or _DEFAULT_PORT, "timeout": NO_TIMEOUT}
+        settings |= {**_translate_balancing(given), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
     for domain, path, is_exact in matches:
         if domain in redirects:
             fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}
@@ -171,7 +171,7 @@ def _add_routes(
     if "login" in settings and (caveat := settings["login"].forward.server.caveat):
         result.notes.append(Note(where, caveat))
     if is_served and port is None:
-        assumed = f"port {_DEFAULT_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
+        assumed = f"port {ASSUMED_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
         result.notes.append(Note(where, assumed))
 
 

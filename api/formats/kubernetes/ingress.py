@@ -16,7 +16,8 @@ from api.formats.apply.notes import Note
 from api.formats.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
 from api.formats.kubernetes.external_auth import take_external_auth
 from api.formats.kubernetes.objects import IngressPath, IngressSettings
-from consensus.model.http_route import AUTO, NO_TIMEOUT, OFF, WILDCARD, Redirect, ascii_domain
+from api.formats.route_defaults import TRAEFIK_DEFAULTS
+from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 
 VERSION = "networking.k8s.io/v1"
@@ -55,7 +56,7 @@ def translate_ingress(
     settings = _read_settings(place, given, notes)
     is_for_traefik = _is_for_traefik(spec, given)
     if is_for_traefik:
-        settings.setdefault("timeout", NO_TIMEOUT)
+        settings = {**TRAEFIK_DEFAULTS, **settings}
     redirect = _translate_redirect(place, given, notes)
     if redirect is not None:
         # ingress-nginx answers with it before all other settings have an effect.
