@@ -8,12 +8,17 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator
 
+import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
 from api.formats.compose.files import ComposeFiles, LocalFile
+from consensus.encoding import bounded_yaml
+from consensus.model.expansion import Allowance, TooLarge
 
 _COMPOSE, _VARIABLES = "compose.yaml", ".env"
+_EXCLUDES = {"redirect": "timeout"}
+"""A route that redirects cannot have a timeout, so these count as one key."""
 
 
 class _Change(Struct, frozen=True):
@@ -39,28 +44,59 @@ def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tup
             # A file that the template gives up stays: the user's services may mount it.
             files |= {} if theirs is None else {name: theirs}
         elif theirs is not None:
-            text, lost = merge_texts("" if before is None else before.content, ours.content, theirs.content)
+            old = "" if before is None else before.content
+            text, lost = merge_texts(old, ours.content, theirs.content, is_yaml=name == _COMPOSE)
             files[name] = replace(ours, content=text)
             warnings += [f"{name}: your change stays where the template now has {each}" for each in lost]
     file, variables = files.pop(_COMPOSE), files.pop(_VARIABLES)
     return replace(own, file=file.content, variables=variables.content, files=files), warnings
 
 
-def merge_texts(base: str, own: str, new: str) -> tuple[str, list[str]]:
+def merge_texts(base: str, own: str, new: str, *, is_yaml: bool = False) -> tuple[str, list[str]]:
     """Return `own` with the changes from `base` to `new`, and descriptions of the changes that were left out."""
     lines = _split(base)
     ours, theirs = (list(_list_changes(lines, _split(text))) for text in (own, new))
     theirs = [each for each in theirs if each not in ours]
     lost = [each for each in theirs if any(map(each.overlaps, ours))]
-    changes = [*ours, *(each for each in theirs if each not in lost)]
-    # Of two insertions in one place, the deeper one continues what is above it.
-    changes.sort(key=lambda each: (each.start, each.end, -_measure_indent(each.lines)))
-    merged, at = [], 0
-    for change in changes:
-        merged += [*lines[at : change.start], *change.lines]
-        at = change.end
+    merged = _apply(lines, [*ours, *(each for each in theirs if each not in lost)])
+    if is_yaml:
+        # Both sides may have added the same key to a mapping, on different lines.
+        repeated = set(_find_repeated_keys("".join(line for line, _ in merged)))
+        causes = [change for number, (_, change) in enumerate(merged) if number in repeated]
+        lost += [each for each in theirs if each in causes]
+        merged = _apply(lines, [*ours, *(each for each in theirs if each not in lost)])
     described = [repr(" ".join("".join(each.lines).split())[:200]) if each.lines else "nothing" for each in lost]
-    return "".join([*merged, *lines[at:]]), described
+    return "".join(line for line, _ in merged), described
+
+
+def _apply(lines: list[str], changes: list[_Change]) -> list[tuple[str, _Change | None]]:
+    """Return the lines after `changes`, each with the change that it comes from."""
+    merged: list[tuple[str, _Change | None]] = []
+    at = 0
+    # Of two insertions in one place, the deeper one continues what is above it.
+    for change in sorted(changes, key=lambda each: (each.start, each.end, -_measure_indent(each.lines))):
+        merged += [(line, None) for line in lines[at : change.start]]
+        merged += [(line, change) for line in change.lines]
+        at = change.end
+    return [*merged, *((line, None) for line in lines[at:])]
+
+
+def _find_repeated_keys(text: str) -> Iterator[int]:
+    """Yield the line numbers, from 0, of the keys that occur more than once in their mapping."""
+    try:
+        nodes = list(bounded_yaml.compose_all(text, Allowance()))
+    except (yaml.YAMLError, TooLarge, bounded_yaml.MisleadingSpace):
+        return  # The loader reads the merged file next, and reports the error.
+    while nodes:
+        node = nodes.pop()
+        if isinstance(node, yaml.SequenceNode):
+            nodes += node.value
+        elif isinstance(node, yaml.MappingNode):
+            numbers: dict[str, list[int]] = {}
+            for key, value in node.value:
+                numbers.setdefault(_EXCLUDES.get(str(key.value), str(key.value)), []).append(key.start_mark.line)
+                nodes.append(value)
+            yield from (number for each in numbers.values() if len(each) > 1 for number in each)
 
 
 def describe_changes(before: ComposeFiles, after: ComposeFiles) -> str:
