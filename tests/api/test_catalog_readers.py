@@ -48,7 +48,8 @@ def dokploy(text: str, **web: Any) -> dict[str, str]:
 
 def list_routes(project: dict[str, Any]) -> list[tuple[Any, ...]]:
     services = project["services"].items()
-    return [(name, *each.values()) for name, one in services for each in one.get("x-hivemind", {}).get("routes", ())]
+    routes = [(name, each) for name, one in services for each in one.get("x-hivemind", {}).get("routes", ())]
+    return [(name, *(value for key, value in each.items() if key != "timeout")) for name, each in routes]
 
 
 @pytest.mark.parametrize(
@@ -106,7 +107,7 @@ def test_the_mounts_of_coolify() -> None:
     job = {"image": "blog", "exclude_from_hc": True, "volumes": ["posts/:/posts", file, "./conf.d:/conf.d"]}
     project, values = read(coolify(job=job))
     service = project["services"]["job"]
-    assert (service["restart"], project["services"]["web"]["restart"]) == ("no", "unless-stopped")
+    assert (service["restart"], project["services"]["web"]["restart"]) == ("unless-stopped", "unless-stopped")
     assert [(each["type"], each["target"]) for each in service["volumes"]] == [
         ("volume", "/posts"),
         ("volume", "/conf.d"),

@@ -8,8 +8,10 @@ sources.py      fetches the collections, and keeps their templates in memory
 templates.py    a template, and the choice of its reader
 coolify.py      reads a template of Coolify
 dokploy.py      reads a template of Dokploy
+addresses.py    adapts the addresses in a Dokploy template to the user's domain and to HTTPS
 values.py       the passwords, domains and settings of an installation
 layout.py       the compose project that a reader makes, and its files
+checks.py       warnings about domains, URLs and placeholders that will not work
 protection.py   copies, managed databases and backups for the project
 wishes.py       what the apps want of their machines, and how to log in to them
 merging.py      carries the changes between two versions of a template over to a user's files

@@ -1,14 +1,14 @@
 """Reads a template of Coolify: a compose file with a header of comments, and variables whose names generate values.
 
-Source: ``bootstrap/helpers/{parsers,shared,services}.php`` in coollabsio/coolify.
+Source: ``bootstrap/helpers/{parsers,shared,services,docker}.php`` in coollabsio/coolify.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from api.formats.catalog.layout import About, Layout, list_pairs, map_texts, split_mount
 from api.formats.catalog.values import (
@@ -21,6 +21,7 @@ from api.formats.catalog.values import (
     make_user,
     sign_token,
 )
+from api.formats.route_defaults import ASSUMED_PORT
 
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
@@ -41,6 +42,26 @@ _SECRETS: Mapping[str, Callable[[], str]] = {
 _ROLES = {"SUPABASEANON": "anon", "SUPABASESERVICE": "service_role"}
 _KEEPS_PATH = ("appwrite", "appwrite-console", "appwrite-realtime")
 """The services that get the whole path of their routes. Coolify has this list, too."""
+_ENDPOINTS = {
+    "minio": (("MINIO_BROWSER_REDIRECT_URL", "CONSOLE", "9001"), ("MINIO_SERVER_URL", "MINIO", "9000")),
+    "logto": (("LOGTO_ENDPOINT", "LOGTO", "3001"), ("LOGTO_ADMIN_ENDPOINT", "ADMIN", "3002")),
+    "garage": (
+        ("GARAGE_S3_API_URL", "S3", "3900"),
+        ("GARAGE_WEB_URL", "WEB", "3902"),
+        ("GARAGE_ADMIN_URL", "ADMIN", "3903"),
+    ),
+}
+"""By image, the routes that Coolify adds if a template uses all their variables: variable, domain name and port."""
+_CHECKED_PORT = re.compile(r"http://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)")
+
+
+class _Endpoint(NamedTuple):
+    """An entry of `_ENDPOINTS` that applies to a service."""
+
+    service: str
+    variable: str
+    name: str
+    port: str
 
 
 def describe(text: str) -> About:
@@ -56,14 +77,19 @@ def describe(text: str) -> About:
 
 def lay_out(name: str, text: str, values: Values) -> Layout:
     """Return the project of the file `name`. Raises BrokenTemplate."""
-    layout = Layout(name, text)
+    layout = Layout(name, text, merges_lists=True)
     for key, service in layout.services.items():
-        # Services that only prepare something are left out of Coolify's health.
-        service.setdefault("restart", "no" if service.pop("exclude_from_hc", "") == "true" else "unless-stopped")
+        # It only hides the service from Coolify's status.
+        service.pop("exclude_from_hc", None)
+        service.setdefault("restart", "unless-stopped")
         service.setdefault("env_file", ".env")
         service["volumes"] = [_lay_out_mount(layout, mount) for mount in layout.list_items(key, "volumes")]
-    addresses = _add_routes(layout, values, _read_header(text).get("port", "").partition(",")[0])
+    declared = list(_take_declarations(layout))
     defaults, required = _find_uses(layout)
+    endpoints = list(_list_endpoints(layout, defaults))
+    addresses = _add_routes(layout, values, declared, endpoints, _read_header(text).get("port", "").partition(",")[0])
+    for variable, url in _add_endpoints(layout, values, endpoints, addresses).items():
+        defaults[variable] = defaults[variable] or url
     for variable, default in defaults.items():
         if domain := _DOMAIN.fullmatch(variable):
             address = addresses.get(_name_domain(domain)) or _name_host(values, _name_domain(domain), not addresses)
@@ -97,22 +123,70 @@ def _lay_out_mount(layout: Layout, mount: Any) -> Any:
     return f"{source}:{target}{f':{mode}' if mode else ''}"
 
 
-def _add_routes(layout: Layout, values: Values, usual_port: str) -> dict[str, str]:
+def _add_routes(
+    layout: Layout,
+    values: Values,
+    declared: list[tuple[str, re.Match[str], str]],
+    endpoints: list[_Endpoint],
+    usual_port: str,
+) -> dict[str, str]:
     """Add a route for each variable of a domain that a service sets. Returns the domains with their paths, by name."""
-    declared = list(_take_declarations(layout))
     # The app itself has the port of the header. Other services may name its variable only to learn the address.
     declared.sort(key=lambda each: (not each[1]["port"], each[1]["port"] != usual_port))
     fitting = (domain for _, domain, _ in declared if domain["port"] in (usual_port, None) or not usual_port)
     main = next(map(_name_domain, (*fitting, *(each[1] for each in declared))), "")
     addresses: dict[str, str] = {}
+    known_ports = {(each.service, each.name): each.port for each in endpoints}
     for service, domain, path in declared:
-        name, exposed = _name_domain(domain), layout.list_items(service, "expose")
+        name = _name_domain(domain)
         host = _name_host(values, name, name == main)
-        port = domain["port"] or usual_port or (str(exposed[0]) if exposed else "80")
-        layout.add_route(service, host, port, path, strips=service not in _KEEPS_PATH)
+        if (host, path.rstrip("/")) not in layout.routes:
+            port = domain["port"] or known_ports.get((service, name))
+            port = port or _guess_port(layout, service, host, usual_port, is_main=name == main)
+            layout.add_route(service, host, port, path, strips=service not in _KEEPS_PATH)
         address = host + path.rstrip("/")
         addresses[name] = min(addresses.get(name, address), address, key=len)
     return addresses
+
+
+def _guess_port(layout: Layout, service: str, host: str, usual_port: str, *, is_main: bool) -> str:
+    """Return the port for a domain that names none. Coolify uses the image's, which is unknown before the pull."""
+    exposed = [str(each).partition("/")[0] for each in layout.list_items(service, "expose")]
+    if is_main:
+        return usual_port or next(iter(exposed), str(ASSUMED_PORT))
+    # The port in the header is that of the main service.
+    if own := exposed or _CHECKED_PORT.findall(str(layout.services[service].get("healthcheck"))):
+        return usual_port if usual_port in own else own[0]
+    port = usual_port or str(ASSUMED_PORT)
+    layout.warnings.append(f"route {host}: the template names no port of service {service}, so {port} is assumed")
+    return port
+
+
+def _list_endpoints(layout: Layout, used: Container[str]) -> Iterator[_Endpoint]:
+    for name, service in layout.services.items():
+        repository = re.split("[:@]", str(service.get("image")).rpartition("/")[2])[0]
+        endpoints = [_Endpoint(name, *each) for each in _ENDPOINTS.get(repository, ())]
+        if all(each.variable in used for each in endpoints):
+            yield from endpoints
+
+
+def _add_endpoints(
+    layout: Layout, values: Values, endpoints: list[_Endpoint], addresses: dict[str, str]
+) -> dict[str, str]:
+    """Add the routes of `endpoints`, and their domains to `addresses`. Returns their URLs, by variable."""
+    if endpoints and not values.offer_domain():
+        layout.warnings.append(f"service {endpoints[0].service} has no route: `--domain` gives it one")
+        return {}
+    urls = {}
+    for service, variable, name, port in endpoints:
+        # The template may use the name for another port.
+        is_taken = name in addresses and layout.routes.get((addresses[name], "")) != port
+        key = f"{name}_{port}" if is_taken else name
+        if key not in addresses:
+            addresses[key] = _name_host(values, key, not addresses)
+            layout.add_route(service, addresses[key], port, "")
+        urls[variable] = f"https://{addresses[key]}"
+    return urls
 
 
 def _take_declarations(layout: Layout) -> Iterator[tuple[str, re.Match[str], str]]:

@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from api.formats.catalog.addresses import move_hosts, require_https
 from api.formats.catalog.folders import COMPOSE, INSTRUCTIONS, META, SETTINGS
 from api.formats.catalog.layout import About, BrokenTemplate, Layout, expect, map_texts
 from api.formats.catalog.values import (
@@ -32,6 +33,8 @@ from api.formats.catalog.values import (
 )
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
+from api.formats.compose.stored_variables import write_variables
+from api.formats.route_defaults import ASSUMED_PORT
 from consensus.model.expansion import Allowance, check_depth
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
@@ -42,6 +45,8 @@ _SIZED: Mapping[str, tuple[Callable[[int], str], int]] = {
 }
 """The helpers that take a size, with its default."""
 _LONGEST = 4096
+_COMMENTED = re.compile(r"""([ \t]*+(?:"[^"]*+"|'[^']*+')[ \t]*+|(?![ \t]*+["'])[^\n]*?[ \t])#[^\n]*+""")
+"""A value followed by a comment."""
 
 
 class _Meta(Struct, frozen=True):
@@ -53,7 +58,7 @@ class _Meta(Struct, frozen=True):
 
 class _Domain(Struct, frozen=True, rename="camel"):
     service_name: str = ""
-    port: int | str = 80
+    port: int | str = ASSUMED_PORT
     host: str = "${domain}"
     path: str = ""
     strip_path: bool = False
@@ -104,15 +109,16 @@ def lay_out(files: Mapping[str, str], values: Values) -> Layout:
             host, port, path = (filler.fill(str(each), name) for each in (domain.host, domain.port, domain.path))
             layout.add_route(domain.service_name, host, port, path, strips=domain.strip_path)
     for name, text in _list_variables(config.env):
-        value = filler.fill(text, name) if _USE.search(text) else values.choose(name, text)
-        layout.variables[name] = _read_value(value, layout.variables)
+        layout.variables[name] = _fill_variable(name, text, filler, layout, values)
     for mount in config.mounts if isinstance(config.mounts, list) else ():
         if mount.file_path:
             path = filler.fill(mount.file_path, "file")
             layout.add_file(f"files/{path}", filler.fill(mount.content, path))
     _add_others(layout, values)
     layout.document.update(map_texts({key: layout.document.get(key) for key in ("configs", "secrets")}, _move_path))
-    layout.change_texts(lambda text: _require_https(_move_path(text), layout, values))
+    layout.change_texts(_move_path)
+    move_hosts(layout, values)
+    require_https(layout, values)
     return layout
 
 
@@ -136,7 +142,25 @@ def _list_variables(env: dict[str, Any] | list[Any]) -> Iterator[tuple[str, str]
         lines = [f"{key}={_spell(value)}" for key, value in item.items()] if isinstance(item, dict) else [_spell(item)]
         for line in lines:
             if found := re.fullmatch(r"\s*([\w.-]+)\s*=(.*)", line, re.DOTALL | re.ASCII):
-                yield found[1], found[2].strip()
+                yield found[1], found[2].rstrip()
+
+
+def _fill_variable(name: str, text: str, filler: _Filler, layout: Layout, values: Values) -> str:
+    """Return the value for ``.env``. The comment is removed first, so that a user's value may contain ``#``."""
+
+    def fill(part: str) -> str:
+        value = filler.fill(part, name) if _USE.search(part) else values.choose(name, part)
+        return _read_value(value, layout.variables)
+
+    if "\n" in text or (commented := _COMMENTED.fullmatch(text)) is None:
+        return fill(text.strip())
+    value = fill(commented[1].strip())
+    # Version 0.5 kept comments, and a database may have stored such a value as its user or password.
+    whole = fill(text.strip()) if values.installed.variables else value
+    if whole != value and write_variables({name: whole}).strip() in values.installed.variables:
+        layout.warnings.append(f"variable {name}: its installed value includes a comment; edit .env to remove it")
+        return whole
+    return value
 
 
 def _read_value(text: str, earlier: Mapping[str, str]) -> str:
@@ -171,16 +195,6 @@ def _add_others(layout: Layout, values: Values) -> None:
 def _move_path(text: str) -> str:
     """Dokploy has the files beside the project's folder, where an exported stack cannot have them."""
     return text[1:] if text.startswith("../files") else text
-
-
-def _require_https(text: str, layout: Layout, values: Values) -> str:
-    """Dokploy serves plain HTTP at first. An app that believes so links to addresses which browsers block."""
-
-    def change(found: re.Match[str]) -> str:
-        host = layout.variables.get(found[1] or found[2] or "", found[3])
-        return f"https{found[0][4:]}" if host in values.hosts else found[0]
-
-    return re.sub(r"http://(?:\$\{(\w+)(?::?-[^${}]*)?\}|\$(\w++)|([\w.-]++))(?!:)", change, text)
 
 
 class _Filler:

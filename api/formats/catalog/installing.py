@@ -13,7 +13,8 @@ from msgspec.structs import asdict, replace
 
 from api.dispatch.call import Call
 from api.formats.apply.wanted import Wanted
-from api.formats.catalog.layout import BrokenTemplate
+from api.formats.catalog.checks import list_problems
+from api.formats.catalog.layout import BrokenTemplate, Layout
 from api.formats.catalog.merging import describe_changes, merge_files
 from api.formats.catalog.model import (
     InstallationAnswer,
@@ -58,6 +59,14 @@ class _Project(Struct, frozen=True):
     wanted: Wanted
 
 
+class _Rendered(Struct, frozen=True):
+    """A template's files before the user's changes, with their `checks.list_problems`."""
+
+    files: ComposeFiles
+    layout: Layout
+    problems: list[str]
+
+
 async def describe_template(call: Call, template: Template) -> TemplateDetail:
     source = next((each for each in list_sources(call) if each.name == template.item.source), None)
     url, commit = ("", "") if source is None else (source.url, source.commit)
@@ -65,14 +74,14 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
     stack = _name_stack(template)
     values = Values(stack, "", call.now_s)
     try:
-        files = await trio.to_thread.run_sync(partial(_make_files, call.state, template, values, protects=False))
-        wanted = (await trio.to_thread.run_sync(_read, call.state, stack, files, {})).wanted
+        rendered = await trio.to_thread.run_sync(partial(_render, call.state, template, values, protects=False))
+        wanted = (await trio.to_thread.run_sync(_read, call.state, stack, rendered.files, {})).wanted
     except InvalidRequest as error:
         return replace(detail, problem=error.message.removeprefix(f"template {template.item.id}: "))
     return replace(
         detail,
         problem="; ".join(map(str, wanted.refusals)),
-        needs_domain=bool(values.hosts),
+        needs_domain=bool(values.hosts) or values.can_use_domain,
         variables=list(values.variables.values()),
         images={name: app.image for name, app in wanted.apps.items()},
         wants=list_wants(call.state, stack, wanted),
@@ -90,11 +99,14 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     record = record or Record(template=template.item.id)
     domain = record.domain if body.domain is None else _check_domain(body.domain)
     stored, state = load_variables(call, stack), call.state
-    values = Values(stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored)
+    installed = record.describe_installed(own)
+    values = Values(
+        stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored, installed=installed
+    )
     protect = record.protect if body.protect is None else body.protect
     protect = (can_protect(state, stack) or None) if protect is None else protect
     try:
-        new = await trio.to_thread.run_sync(partial(_make_files, state, template, values, protects=bool(protect)))
+        rendered = await trio.to_thread.run_sync(partial(_render, state, template, values, protects=bool(protect)))
     except InvalidRequest as error:
         raise InvalidRequest(error.message + await _suggest_others(call, template)) from None
     _check_values(body.values, values)
@@ -107,11 +119,15 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         fields = (each.name if each.name == "domain" else f"values.{each.name}" for each in missing)
         raise InvalidRequest(f"{', '.join(fields)}: required by template {template.item.id}")
 
+    new = rendered.files
     files, notes, base = new, list(_warn_of_new_values(values, record, stored)), record.find_version(own)
     if own is not None and base is not None:
         files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
         notes += conflicts
     project = await trio.to_thread.run_sync(_read, state, stack, files, list_present(state, stack))
+    # Neither what the user has corrected nor what the user has added is a problem of the template.
+    left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, rendered.layout.hints))
+    notes += [*rendered.layout.warnings, *(each for each in rendered.problems if each in left)]
     backups, on_backups = plan_backups(state, stack, project.wanted, body.backups) if body.backups else ({}, [])
     changed = Record(
         template=template.item.id, domain=domain, values=values.plain, protect=protect, versions=record.versions
@@ -244,7 +260,7 @@ def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str
             yield f"{name} changes, but a program that has stored it at its first start, as databases do, keeps the old"
 
 
-def _make_files(state: State, template: Template, values: Values, *, protects: bool) -> ComposeFiles:
+def _render(state: State, template: Template, values: Values, *, protects: bool) -> _Rendered:
     """Return the template's files. This blocks. Raises InvalidRequest."""
     try:
         layout = template.lay_out(values)
@@ -254,7 +270,7 @@ def _make_files(state: State, template: Template, values: Values, *, protects: b
             add_protection(layout, wanted)
     except (BrokenTemplate, InvalidRequest) as error:
         raise InvalidRequest(f"template {template.item.id}: {str(error).removeprefix('file: ')}") from None
-    return mark_files(layout.write(), template.item.id)
+    return _Rendered(mark_files(layout.write(), template.item.id), layout, list_problems(wanted, values, layout.hints))
 
 
 def _read(state: State, stack: str, files: ComposeFiles, present: Mapping[str, set[str]]) -> _Project:

@@ -16,6 +16,7 @@ from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.routes import EXTENSION
 from api.formats.compose.stored_variables import write_variables
+from api.formats.route_defaults import TRAEFIK_DEFAULTS
 
 T = TypeVar("T")
 Service = dict[str, Any]
@@ -45,11 +46,14 @@ class Layout:
     Attributes:
         document: the compose file, with `services` and `volumes`.
         variables: those of ``.env``.
+        routes: the ports of the routes that were added, by host and path.
+        hints: by host, how the user can move a route below the domain.
+        warnings: about what the reader had to guess or could not do.
     """
 
-    def __init__(self, name: str, text: str) -> None:
+    def __init__(self, name: str, text: str, *, merges_lists: bool = False) -> None:
         try:
-            documents = parse_documents(text.encode())
+            documents = parse_documents(text.encode(), merges_lists=merges_lists)
         except ComposeError as error:
             raise BrokenTemplate(f"{name}: {error}") from None
         self.document: dict[str, Any] = map_texts(documents[0] if documents else {}, str)
@@ -61,7 +65,9 @@ class Layout:
         self.volumes = self.document["volumes"] = expect(self.document.get("volumes") or {}, dict[str, Any], "volumes")
         self.variables: dict[str, str] = {}
         self._files: dict[str, LocalFile] = {}
-        self._routed: set[tuple[str, str]] = set()
+        self.routes: dict[tuple[str, str], str] = {}
+        self.hints: dict[str, str] = {}
+        self.warnings: list[str] = []
 
     def list_items(self, service: str, key: str) -> list[Any]:
         """Return a list in the settings of a service."""
@@ -84,10 +90,11 @@ class Layout:
     def add_route(self, service: str, host: str, port: str, path: str, *, strips: bool = False) -> None:
         """Lead a domain to a service, unless an earlier route has it."""
         path = path.rstrip("/")
-        if (host, path) not in self._routed:
-            self._routed.add((host, path))
+        if (host, path) not in self.routes:
+            self.routes[host, path] = port
             extension = self.get_extension(service)
-            route = {"domain": host, **({"path": path} if path else {}), "port": port}
+            # The defaults are not last: an update then cannot add them after a route that the user has replaced.
+            route = {"domain": host, **TRAEFIK_DEFAULTS, **({"path": path} if path else {}), "port": port}
             routes = expect(extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes")
             extension["routes"] = [*routes, route | ({"strip_path": "true"} if strips and path else {})]
 

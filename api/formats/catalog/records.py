@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.catalog.values import Installed
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.stored_variables import open_secret, plan_secret
 from api.http.errors import Conflict, InvalidRequest
@@ -19,6 +20,8 @@ from consensus.model.versions import MAX_BYTES
 
 NAME = "hivemind.template"
 _MARK = re.compile(r"^# From the template \S+, version (\w+)\.", re.MULTILINE)
+_ROUTE = re.compile(r"^ +- domain: (\S+)$", re.MULTILINE)
+"""A route as `Layout.write` writes it."""
 _KEPT = 3
 
 
@@ -49,6 +52,13 @@ class Record(Struct, frozen=True, kw_only=True):
         """Return the version that a stack's `files` come from: that of their first line, or else the newest."""
         mark = _find_mark(files)
         return next((each for each in self.versions if _find_mark(each.files) == mark), next(iter(self.versions), None))
+
+    def describe_installed(self, files: ComposeFiles | None) -> Installed:
+        """Return what the stack with these `files` uses, or what it used before `stack rm`."""
+        if (version := self.find_version(files)) is None:
+            return Installed()
+        lines = (files or version.files).variables.splitlines()
+        return Installed(frozenset(_ROUTE.findall(version.files.file)), frozenset(lines))
 
     def add_version(self, version: Version) -> Record:
         return replace(self, versions=[version, *(each for each in self.versions if each != version)][:_KEPT])

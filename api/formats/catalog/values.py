@@ -22,6 +22,18 @@ _SECRET = re.compile(r"(PASS(WORD|WD|PHRASE)?|SECRET|TOKEN|KEY|SALT)S?\Z|SECRET_
 _NO_DOMAIN = "example.com"
 
 
+class Installed(msgspec.Struct, frozen=True):
+    """What an installed stack uses, and must keep even where a new install would get something else.
+
+    Attributes:
+        hosts: those of the routes that it got from its template.
+        variables: the lines of its ``.env``.
+    """
+
+    hosts: frozenset[str] = frozenset()
+    variables: frozenset[str] = frozenset()
+
+
 class Values:
     """Gives a reader the value of each variable, and notes which ones it has asked for.
 
@@ -31,6 +43,7 @@ class Values:
         plain, secret: the values that were given or generated, with those of earlier installations.
         variables: those that were asked for, by name.
         hosts: the domains that were given out.
+        can_use_domain: whether the template has routes that it gets only with a domain.
     """
 
     def __init__(
@@ -42,11 +55,15 @@ class Values:
         given: Mapping[str, str] = {},
         plain: Mapping[str, str] = {},
         secret: Mapping[str, str] = {},
+        installed: Installed | None = None,
     ) -> None:
         self.stack, self.domain, self.now_s = stack, domain, now_s
         self.plain, self.secret = dict(plain), dict(secret)
         self.variables: dict[str, TemplateVariable] = {}
         self.hosts: set[str] = set()
+        self.shown_domain = domain or _NO_DOMAIN
+        self.can_use_domain = False
+        self.installed = installed or Installed()
         self._given = given
 
     def generate(self, name: str, make: Callable[[], str], *, is_secret: bool = True) -> str:
@@ -67,9 +84,14 @@ class Values:
     def name_host(self, name: str, label: str) -> str:
         """Return the domain in the variable `name`: the app's own, or with a `label` a name below it."""
         label = re.sub(r"[^a-z0-9]+", "-", label.lower())[:63].strip("-")
-        host = self.choose(name, f"{label}.{self.domain or _NO_DOMAIN}") if label else self.domain or _NO_DOMAIN
+        host = self.choose(name, f"{label}.{self.shown_domain}") if label else self.shown_domain
         self.hosts.add(host)
         return host
+
+    def offer_domain(self) -> bool:
+        """Return whether there is a domain, for routes that a template can be installed without."""
+        self.can_use_domain = True
+        return bool(self.domain or self.hosts)
 
     def reveal(self, text: str) -> str:
         """Return `text` with the values of its references."""
@@ -97,6 +119,11 @@ class Values:
         self.secret.pop(key, None)
         self.plain[key] = value
         return value
+
+
+def is_within(host: str, domain: str) -> bool:
+    """Return whether `host` is `domain` or a name below it."""
+    return f".{host}".endswith(f".{domain}")
 
 
 def _make_key(name: str) -> str:

@@ -17,6 +17,7 @@ from consensus.encoding import bounded_yaml
 from consensus.model.expansion import Allowance, TooLarge
 
 _NULL = "tag:yaml.org,2002:null"
+_MERGE = "tag:yaml.org,2002:merge"
 
 
 class Reset:
@@ -30,8 +31,13 @@ class Override:
         self.value = value
 
 
-def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dict[str, Any]]:
-    """Return the documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError."""
+def parse_documents(
+    data: bytes, allowance: Allowance | None = None, *, merges_lists: bool = False
+) -> list[dict[str, Any]]:
+    """Return the documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError.
+
+    `merges_lists`: whether `<<` accepts a list of texts. Coolify's parser does; docker compose does not.
+    """
     try:
         nodes = list(bounded_yaml.compose_all(decode_file(data), allowance or Allowance()))
     except (TooLarge, bounded_yaml.MisleadingSpace) as error:
@@ -40,7 +46,7 @@ def parse_documents(data: bytes, allowance: Allowance | None = None) -> list[dic
         raise ComposeError(_describe_syntax_error(error)) from None
     except (yaml.YAMLError, ValueError) as error:
         raise ComposeError(f"neither YAML nor JSON: {error}") from None
-    builder = _Builder()
+    builder = _ListMerger() if merges_lists else _Builder()
     documents = [builder.value(node) for node in nodes]
     for document in documents:
         if not isinstance(document, dict):
@@ -76,7 +82,7 @@ class _Builder:
         others: list[dict[str, Any]] = []
         for key, value in node.value:
             name = str(key.value)
-            if key.tag == "tag:yaml.org,2002:merge":
+            if key.tag == _MERGE:
                 others += self._list_merged(value)
             elif name in own:
                 raise ComposeError(f"line {key.start_mark.line + 1}: duplicate key {name!r}")
@@ -91,3 +97,22 @@ class _Builder:
             if not isinstance(value, dict):
                 raise ComposeError(f"line {item.start_mark.line + 1}: expected a mapping after `<<`")
             yield value
+
+
+class _ListMerger(_Builder):
+    """Reads a mapping that merges a list of texts as that list, followed by its own keys as ``NAME=value``."""
+
+    def _build_plain(self, node: yaml.Node) -> Any:
+        pairs = node.value if isinstance(node, yaml.MappingNode) else []
+        merged = [item for key, value in pairs if _is_list_merge(key, value) for item in self.value(value)]
+        if not merged:
+            return super()._build_plain(node)
+        own = self._build_mapping(yaml.MappingNode(node.tag, [each for each in pairs if not _is_list_merge(*each)]))
+        if not all(isinstance(value, str | None) for value in own.values()):
+            raise ComposeError(f"line {node.start_mark.line + 1}: expected only texts beside a list after `<<`")
+        return [*merged, *(name if value is None else f"{name}={value}" for name, value in own.items())]
+
+
+def _is_list_merge(key: yaml.Node, value: yaml.Node) -> bool:
+    is_list = isinstance(value, yaml.SequenceNode) and value.tag == "tag:yaml.org,2002:seq"
+    return key.tag == _MERGE and is_list and all(isinstance(item, yaml.ScalarNode) for item in value.value)
