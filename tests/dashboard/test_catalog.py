@@ -31,3 +31,16 @@ def test_a_template_is_found_and_planned_and_its_texts_stay_text(open_page: Any,
 
     page.goto(f"{cluster.node(1).url}/catalog/templates/team/broken")
     expect(page.get_by_role("alert")).to_contain_text("It cannot be installed: broken.yaml: line 3")
+
+
+def test_a_search_ranks_name_matches_first(open_page: Any, cluster: Any) -> None:
+    names = ["press", "press-with-db", "bpress", "another"]
+    files = {f"{name}.yaml": "# tags: press" for name in names}
+    with cluster.client(1) as client:
+        client.put("/api/catalog/sources/ranked", json={"template_files": files}).raise_for_status()
+        try:
+            page = open_page("catalog")
+            page.get_by_label("Search apps").fill("Press")
+            expect(page.get_by_role("table", name="apps").get_by_role("link")).to_have_text(names)
+        finally:
+            client.delete("/api/catalog/sources/ranked").raise_for_status()

@@ -115,8 +115,8 @@ def search_templates(templates: Iterable[Template], text: str) -> list[Template]
     words = text.lower().split()
     whole = "-".join(words)
 
-    def rank(template: Template) -> tuple[bool, bool, str]:
+    def rank(template: Template) -> tuple[bool, bool, bool, str]:
         name = template.item.name.lower()
-        return name != whole, not all(word in name for word in words), name
+        return name != whole, not name.startswith(whole), not all(word in name for word in words), name
 
     return sorted((each for each in templates if all(word in each.words for word in words)), key=rank)

@@ -35,7 +35,7 @@ function Templates() {
   const common = new Set(Object.keys(data?.categories ?? {}).slice(0, 30));
   const filters = { Category: (/** @type {any} */ one) => (common.has(one.category) ? one.category : "other"), Source: (/** @type {any} */ one) => one.source };
   return html`<${Warnings} of=${data?.warnings} />
-    <${Table} label="apps" rows=${data?.templates} error=${error} columns=${TEMPLATES} filters=${filters} id=${(/** @type {any} */ one) => one.id} href=${(/** @type {any} */ one) => pageOf(one.id)}
+    <${Table} label="apps" ranked rows=${data?.templates} error=${error} columns=${TEMPLATES} filters=${filters} id=${(/** @type {any} */ one) => one.id} href=${(/** @type {any} */ one) => pageOf(one.id)}
       empty=${html`<${Empty} title="No templates."><p>They come from the <a href="catalog/sources">sources</a>.</p><//>`} />`;
 }
 

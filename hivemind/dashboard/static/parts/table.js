@@ -35,9 +35,10 @@ const SPARE = 12;
  * @param {(row: any) => any} [props.note] what stands below a row, across all columns; for lists that are shown whole
  * @param {any} [props.actions] beside the search
  * @param {boolean} [props.sorted] whether they are sorted by the first column at first
+ * @param {boolean} [props.ranked] whether a search lists matches in the first column first
  * @param {boolean} [props.plain] without search and filters, for short lists within a page
  */
-export function Table({ label, rows, error = null, columns, id, href, filters = {}, empty, actions, note, plain = false, sorted = false }) {
+export function Table({ label, rows, error = null, columns, id, href, filters = {}, empty, actions, note, plain = false, sorted = false, ranked = false }) {
   const [search, setSearch] = useState("");
   const [chosen, setChosen] = useState(/** @type {Record<string, string>} */ ({}));
   const [order, setOrder] = useState({ column: -1, down: false });
@@ -57,6 +58,10 @@ export function Table({ label, rows, error = null, columns, id, href, filters = 
       // Of thousands of rows, mostly in order: the comparison of `TEXTS` would take too long for the first sight.
       const name = (/** @type {any} */ row) => String(columns[0].value(row));
       kept = [...kept].sort((one, other) => (name(one) < name(other) ? -1 : Number(name(one) > name(other))));
+    }
+    if (!column && ranked && wanted.length) {
+      const rank = (/** @type {any} */ row) => rankName(String(columns[0].value(row)).toLowerCase(), wanted);
+      kept = [...kept].sort((one, other) => rank(one) - rank(other));
     }
     if (column) {
       const sign = order.down ? -1 : 1;
@@ -107,6 +112,13 @@ export function Table({ label, rows, error = null, columns, id, href, filters = 
       ? html`<${Rows} ...${{ label, rows: found, columns, id, href, order, sort, note, plain }} />`
       : html`<${Empty} title=${rows.length ? `No ${label} match.` : `No ${label}.`} />`}
   </div>`;
+}
+
+/** The order of the API's catalogue search: exact name, prefix, all words in the name, the rest.
+ * @param {string} name @param {string[]} words */
+function rankName(name, words) {
+  const whole = words.join("-");
+  return [name === whole, name.startsWith(whole), words.every((word) => name.includes(word)), true].indexOf(true);
 }
 
 /** Made once: comparing by `localeCompare` makes one each time. */
