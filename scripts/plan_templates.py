@@ -1,10 +1,11 @@
-"""Plans the public templates of Coolify and Dokploy, and counts the reasons of refusals and warnings.
+"""Installs the public templates of Coolify and Dokploy, checks invariants, and counts refusals and warnings.
 
     .venv/bin/python -m scripts.plan_templates --coolify CHECKOUT --dokploy CHECKOUT [--sample 20] [--plans FOLDER]
 
 The checkouts are those of coollabsio/coolify and Dokploy/templates. They become the sources of a cluster of three nodes
-in this process, which plans each template as `hivemind catalog install --dry-run` does. Required variables get the
-value 1. No registry is asked, so an accepted template may still fail to run.
+in this process, which installs each template without starting containers. Required variables get the value 1. No
+registry is asked, so an accepted template may still fail to run. The exit status is 1 if a template violates one of
+`scripts.template_invariants` without a warning that names the violation.
 """
 
 from __future__ import annotations
@@ -24,10 +25,13 @@ import structlog
 import trio
 from msgspec import Struct
 
-from api.formats.catalog.folders import read_templates
+from api.formats.catalog.folders import COMPOSE, read_templates
 from api.formats.catalog.model import PUBLIC_SOURCES
-from tests.api.catalog_cluster import open_cluster
-from tests.api.conftest import Client
+from consensus.model.versions import version_id
+from consensus.store.tables import list_keys
+from scripts.template_invariants import DOMAIN, INVARIANTS, Violation, find_violations
+from tests.api.catalog_cluster import start_world
+from tests.api.conftest import Client, World
 
 _EXAMPLES = 4
 
@@ -37,27 +41,52 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     refusal: str = ""
     answer: dict[str, Any] = {}
+    violations: list[Violation] = []
 
     @property
     def warnings(self) -> list[str]:
         return list(self.answer.get("warnings", ()))
 
+    @property
+    def unnamed(self) -> list[Violation]:
+        """The violations without a warning."""
+        return [each for each in self.violations if not each.is_named(self.warnings)]
 
-async def plan_template(client: Client, template: str, *, with_files: bool = False) -> Plan:
-    """`with_files`: whether to install it, too, and add the stack's `files` to the answer."""
-    body: dict[str, Any] = {"template": template, "domain": "app.example.com", "dry_run": True}
+
+async def plan_template(client: Client, template: str, *, installs: bool = False) -> Plan:
+    """`installs`: whether to install it after the dry run, and add the stack's `files` to the answer."""
+    body: dict[str, Any] = {"template": template, "domain": DOMAIN, "dry_run": True}
     status, answer = await client.send("POST", "/catalog/install", body)
     if status == 200 and answer["missing"]:
         body["values"] = {each["name"]: "1" for each in answer["missing"]}
         status, answer = await client.send("POST", "/catalog/install", body)
-    if status == 200 and with_files:
+    plan = answer
+    if status == 200 and installs:
         status, answer = await client.send("POST", "/catalog/install", body | {"dry_run": False})
     if status != 200:
         return Plan(refusal=answer["message"].removeprefix(f"template {template}: "))
-    if with_files:
-        answer["files"] = (await client.send("GET", f"/stacks/{answer['name']}/file"))[1]
-        await client.send("DELETE", f"/stacks/{answer['name']}?volumes=true")
-    return Plan(answer=answer)
+    if installs:
+        plan["files"] = (await client.send("GET", f"/stacks/{answer['name']}/file"))[1]
+    return Plan(answer=plan)
+
+
+async def check_template(world: World, client: Client, template: str, files: Mapping[str, str]) -> Plan:
+    """Install a template of the collection `files`, check the invariants, and remove the stack."""
+    plan = await plan_template(client, template, installs=True)
+    if plan.refusal:
+        return plan
+    state, stack, name = world.fsm.state, plan.answer["name"], template.partition("/")[2]
+    apps = {key.rpartition("/")[2]: state.apps[key].spec for key in list_keys(state, "apps", stack)}
+    versions = (version_id(key, state.config_files[key].version) for key in list_keys(state, "config_files", stack))
+    configs = [state.config_versions[each].content.decode(errors="replace") for each in versions]
+    if f"{name}.yaml" in files:
+        violations = find_violations(apps, configs, files[f"{name}.yaml"], "unless-stopped")
+    else:
+        violations = find_violations(apps, configs, files[f"{name}/{COMPOSE}"], "no")
+    status, answer = await client.send("DELETE", f"/stacks/{stack}?volumes=true")
+    if status != 200:
+        raise SystemExit(f"{template}: cannot remove its stack: {answer['message']}")
+    return Plan(answer=plan.answer, violations=violations)
 
 
 def generalise(message: str) -> str:
@@ -66,6 +95,8 @@ def generalise(message: str) -> str:
         (r"\b(services|volumes|networks|secrets|configs)\.[\w-]+", r"\1.*"),
         (r"^app [\w-]+", "app *"),
         (r"(?<=keep): .*", ""),
+        (r"^(variable|route|config|command of) [^\s:]+", r"\1 *"),
+        (r"\S+(?= has no route| is not HTTPS)", "*"),
         (r"the variable \S+", "the variable *"),
         (r"(?<!\w)'[^']*'|(?<![\w.])\.{0,2}/[\w./-]+", "*"),
         (r"(?<=routers\.)[\w-]+|\S+(?= will wait)|(?<=writes to ).*(?= stay)|(?<=memory limit: ).*", "*"),
@@ -86,20 +117,31 @@ def print_reasons(title: str, messages: Mapping[str, Iterable[str]]) -> None:
         print(f"{len(names):5}  {reason}  [{', '.join(names[:_EXAMPLES])}]")
 
 
+def print_invariants(plans: Mapping[str, Plan]) -> None:
+    print("\nInvariants, with the numbers of templates that violate them, in total and without a warning:")
+    for key, title in INVARIANTS.items():
+        names = [name for name, plan in plans.items() if any(each.invariant == key for each in plan.violations)]
+        silent = sum(any(each.invariant == key for each in plans[name].unnamed) for name in names)
+        print(f"{len(names):5} {silent:5}  {title}  [{', '.join(names[:_EXAMPLES])}]")
+    for name, plan in plans.items():
+        for each in plan.unnamed:
+            print(f"{name}: {each.invariant}: expected a warning with {each.words!r}")
+
+
 async def plan_all(options: argparse.Namespace) -> dict[str, Plan]:
     """Return the plans of the chosen templates, by their ids."""
-    client = await open_cluster()
+    world = await start_world()
+    client, files = Client(world, await world.login()), {}
     for name in PUBLIC_SOURCES:
         if (checkout := getattr(options, name)) is not None:
-            status, answer = await client.send(
-                "PUT", f"/catalog/sources/{name}", {"template_files": read_templates(checkout)}
-            )
+            files[name] = read_templates(checkout)
+            status, answer = await client.send("PUT", f"/catalog/sources/{name}", {"template_files": files[name]})
             if status != 200:
                 raise SystemExit(f"--{name}: {answer['message']}")
     names = [each["id"] for each in (await client.send("GET", "/catalog/templates"))[1]["templates"]]
     if options.sample or options.name:
         names = [*random.Random(options.seed).sample(names, min(options.sample or 0, len(names))), *options.name]
-    return {name: await plan_template(client, name, with_files=options.plans is not None) for name in names}
+    return {name: await check_template(world, client, name, files[name.partition("/")[0]]) for name in names}
 
 
 def main() -> None:
@@ -125,6 +167,9 @@ def main() -> None:
     refusals = {name: re.split(r"; (?=\w+\.)", plan.refusal) for name, plan in plans.items() if plan.refusal}
     print_reasons("Refusals", refusals)
     print_reasons("Warnings", {name: plan.warnings for name, plan in plans.items()})
+    print_invariants(plans)
+    if any(plan.unnamed for plan in plans.values()):
+        raise SystemExit(1)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from consensus.commands import StartNode
 from consensus.model.network import OverlayMode
-from tests.api.conftest import Client
 from tests.api.copied_volumes import CopyWorld
 
 
@@ -19,9 +18,3 @@ async def start_world(nodes: int = 3, **settings: Any) -> CopyWorld:
         facts = replace(node.facts, overlay=OverlayMode.VXLAN, overlay_reason="")
         await world.do(StartNode(node_id=node.id, boot_id="b2", facts=facts))
     return world
-
-
-async def open_cluster() -> Client:
-    """Return the administrator's client for a new cluster of three nodes."""
-    world = await start_world()
-    return Client(world, await world.login())

@@ -1,0 +1,97 @@
+"""The invariants that `scripts.plan_templates` checks on an installed template.
+
+They read the cluster's state and the upstream file, and share no code with the catalogue's own checks, so that they
+find what those miss.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import yaml
+from msgspec import Struct
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import NO_TIMEOUT
+
+DOMAIN = "app.mine.test"
+INVARIANTS = {
+    "domain": "every route is at or below the domain",
+    "https": "every public URL is HTTPS",
+    "route": "every public URL has a route",
+    "placeholder": "no placeholder is left",
+    "restart": "restart policies match upstream",
+    "timeout": "route timeouts match upstream",
+}
+_PLACEHOLDER = re.compile(
+    r"(?<!ex)change.?(me|this)|replace.?(me|this)|your.?domain|^your[-_]|<(your|insert)|^\$\{[\w:]+\}$|^https?://([:/]|$)"
+    r"|://([\w.-]+\.)?example\.(com|org)|\$\{(?-i:domain|main_domain|password|base64|hash|jwt|uuid)\b",
+    re.IGNORECASE,
+)
+_POLICIES = {"unless-stopped": "always", "any": "always", "none": "no", "": "no"}
+
+
+class Violation(Struct, frozen=True, order=True):
+    """`invariant` is a key of `INVARIANTS`. A warning that names the violation contains `words`."""
+
+    invariant: str
+    words: str
+
+    def is_named(self, warnings: Iterable[str]) -> bool:
+        return any(self.words in each for each in warnings)
+
+
+def find_violations(
+    apps: Mapping[str, AppSpec], configs: Iterable[str], upstream: str, restart: str
+) -> list[Violation]:
+    """`apps` are by service. `upstream` is the template's compose file, and `restart` its platform's default policy."""
+    return sorted(
+        {*_check_addresses(apps, configs), *_check_placeholders(apps), *_check_restarts(apps, upstream, restart)}
+    )
+
+
+def _check_addresses(apps: Mapping[str, AppSpec], configs: Iterable[str]) -> Iterator[Violation]:
+    routes = [route for app in apps.values() for route in app.routes]
+    for route in routes:
+        if route.domain != DOMAIN and not route.domain.endswith(f".{DOMAIN}"):
+            yield Violation("domain", f"route {route.domain} is outside")
+        if not route.address.startswith("https:"):
+            yield Violation("https", f"http://{route.domain} is not HTTPS")
+        if route.redirect is None and route.timeout != NO_TIMEOUT:
+            yield Violation("timeout", f"route {route.domain} has a timeout")
+    hosts = {route.domain for route in routes}
+    texts = [text for app in apps.values() for text in (*app.env.values(), *(app.command or ()), *(app.args or ()))]
+    for url in re.finditer(r"\b(?:http|ws)(s?)://([\w.-]+)(:[0-9]+)?", "\n".join([*texts, *configs])):
+        secure, host, port = url.groups()
+        if host in hosts or host.endswith(DOMAIN):
+            if not secure:
+                yield Violation("https", f"{url[0]} is not HTTPS")
+            if host not in hosts or port not in (None, ":443" if secure else ":80"):
+                yield Violation("route", f"{url[0]} has no route")
+
+
+def _check_placeholders(apps: Mapping[str, AppSpec]) -> Iterator[Violation]:
+    for app in apps.values():
+        for name, text in app.env.items():
+            if _PLACEHOLDER.search(text):
+                yield Violation("placeholder", f"variable {name}: its")
+
+
+def _check_restarts(apps: Mapping[str, AppSpec], upstream: str, default: str) -> Iterator[Violation]:
+    services = _get(yaml.load(upstream, yaml.CBaseLoader), "services")
+    for name, service in services.items():
+        swarm = _get(_get(service, "deploy"), "restart_policy")
+        text = (_get(swarm, "condition") or "any") if swarm else _get(service, "restart") or default
+        policy = re.sub(r"\$\{\w+:?-(.*)\}", r"\1", text).partition(":")[0]
+        # Services of other profiles are not installed.
+        if (app := apps.get(name.lower())) and app.restart.policy != _POLICIES.get(policy, policy):
+            yield Violation("restart", f"services.{name}.restart")
+
+
+def _get(mapping: Any, key: str) -> Any:
+    """Return a value of a mapping whose `<<` is not resolved; None if it has none."""
+    if isinstance(mapping, list):
+        return next(filter(None, (_get(each, key) for each in mapping)), None)
+    return (mapping.get(key) or _get(mapping.get("<<"), key)) if isinstance(mapping, dict) else None
