@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from itertools import product
 from types import ModuleType, SimpleNamespace
@@ -16,7 +15,7 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.project_files import read_project
 from tests.support.cluster import Cluster
-from tests.support.released import RELEASES, ROOT, released_program
+from tests.support.released import RELEASES, released_program, unpack_release
 
 SOURCES = ("./a.conf", "./run.sh", "./site", "./empty", "./missing", "named", "/srv")
 OTHERS = {
@@ -27,14 +26,19 @@ OTHERS = {
 }
 
 
+@pytest.fixture(scope="module")
+def released_stacks(tmp_path_factory):
+    return unpack_release(tmp_path_factory.mktemp("release"), RELEASES[3], "api/stacks") / "api/stacks"
+
+
 @pytest.fixture
-def node(monkeypatch):
+def node(monkeypatch, released_stacks):
     """Stands for the client of a released node, and records what that would accept or refuse."""
 
     def load(name):
         module = ModuleType(f"released_{name}")
         monkeypatch.setitem(sys.modules, module.__name__, module)
-        exec(subprocess.check_output(["git", "-C", ROOT, "show", f"{RELEASES[3]}:api/stacks/{name}.py"]), vars(module))
+        exec((released_stacks / f"{name}.py").read_text(), vars(module))
         return module
 
     compose, files, bodies = load("compose"), load("files"), []

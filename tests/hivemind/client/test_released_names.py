@@ -4,18 +4,17 @@ import ast
 import importlib
 import inspect
 import io
-import subprocess
 import tarfile
 
 import pytest
 
 from membership.former_names import accept_former
-from tests.support.released import RELEASES, ROOT
+from tests.support.history import read_archive
+from tests.support.released import RELEASES
 
 
 def released_modules(release):
-    command = ["git", "-C", str(ROOT), "archive", release, "hivemind/client", "membership"]
-    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(command))) as files:
+    with tarfile.open(fileobj=io.BytesIO(read_archive(release, "hivemind/client", "membership"))) as files:
         for file in files:
             name = file.name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
             if file.name.endswith(".py") and "._" not in name:
