@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.cluster import clean_environment
 
-NEED_DOCKER = ("POST /images/check-login", "POST /security/scan")
+NEED_DOCKER = ("POST /images/build", "POST /images/check-login", "POST /security/scan")
 """The operations that return 503 on the process engine. From any other, a 503 of a healthy cluster is a failure."""
 CHECKS = (
     "not_a_server_error",
