@@ -25,7 +25,7 @@ _NAMES = (f"made-{number}" for number in itertools.count())
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("release", [RELEASES[4], LAST_RELEASE])
+@pytest.mark.parametrize("release", [pytest.param(RELEASES[4], marks=pytest.mark.soak), LAST_RELEASE])
 def test_all_nodes_use_each_other_in_each_mix_of_versions(
     docker_host: str, tmp_path: Path, release: str, figure: Any
 ) -> None:
