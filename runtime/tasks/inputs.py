@@ -26,7 +26,7 @@ class Desired(Struct, frozen=True):
     task: Task
     spec: AppSpec
     service_checks: Mapping[str, ServiceCheck] = {}
-    is_observed: bool = False
+    is_observed: bool = True
     awaited_ports: AwaitedPorts | None = None
     has_mirrors: bool = False
 

@@ -19,6 +19,7 @@ import time
 import trio
 from msgspec.structs import replace
 
+from consensus.log.features import LEVEL
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.network import DEFAULT_SERVICE_RANGE, OverlayMode
@@ -32,6 +33,7 @@ from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import Command, Ruleset, changes, replace_table
 from scripts.bench.requirements import require_programs, require_root
+from tests.consensus.making import CLUSTER
 
 ENDPOINTS = 5
 SERVER = "10.244.0.2"
@@ -41,7 +43,7 @@ CHANGES = 20
 def state_of(services: int) -> State:
     """Services with `ENDPOINTS` replicas each, on one node. The replicas of service 0 have the address of the
     server."""
-    facts = NodeFacts(address="10.0.0.1", api_port=1, peer_port=2, overlay=OverlayMode.VXLAN)
+    facts = NodeFacts(address="10.0.0.1", api_port=1, peer_port=2, overlay=OverlayMode.VXLAN, feature_level=LEVEL)
     node = Node(
         id="n1", facts=facts, status=NodeStatus.READY, status_since_s=0.0, joined_at_s=0.0, subnet="10.244.0.0/16"
     )
@@ -63,7 +65,7 @@ def state_of(services: int) -> State:
                 id=task_id, app=name, slot=slot, revision=1, generation=1, created_at_s=0.0, node_id="n1", status=status
             )
     tables = {"apps": apps, "specs": specs, "tasks": tasks, "services": known, "nodes": {"n1": node}}
-    return rebuild_indexes(replace(State(), **{name: Map(rows) for name, rows in tables.items()}))
+    return rebuild_indexes(replace(State(cluster=CLUSTER), **{name: Map(rows) for name, rows in tables.items()}))
 
 
 def to_kernel(commands: list[Command]) -> None:

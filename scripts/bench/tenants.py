@@ -17,12 +17,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Quotas, Tenant
 from runtime.network.nft.compiler import Compiler
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import ADMIN, Feed, facts, spec
 
 _AT_ONCE = 200
 """As many replicas as the leader places in one command."""
@@ -36,8 +35,7 @@ class Deploys:
         self._tenants = tenants
         self._made = 0
         self._compiler = Compiler("n1")
-        self._feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        about = replace(facts(1, feature_level=LEVEL), overlay=OverlayMode.VXLAN)
+        about = replace(facts(1), overlay=OverlayMode.VXLAN)
         self._feed.accepted(c.AddNode("n1", about), c.StartNode("n1", "b1", about))
         times = {"created_at_s": 1.0, "updated_at_s": 1.0}
         for number in range(tenants):

@@ -31,6 +31,7 @@ from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
 from api.interfaces.upkeep import LeadershipKept
 from consensus import commands
 from consensus.log.errors import StorageFull, Unavailable
+from consensus.log.features import LEVEL
 from consensus.model.address import FloatingAddress
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.app_spec import AppSpec
@@ -683,7 +684,7 @@ class World:
     async def _join_token(self) -> str:
         return "hm1.abc.def"
 
-    async def found(self, *, feature_level: int = 1) -> None:
+    async def found(self, *, feature_level: int = LEVEL) -> None:
         cluster = Cluster(
             id="c1",
             epoch="e1",
@@ -788,9 +789,15 @@ def _no_pause_between_questions(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-async def world() -> World:
+def level() -> int:
+    """The feature level of `world`. Compatibility tests override it with `parametrize`."""
+    return LEVEL
+
+
+@pytest.fixture
+async def world(level: int) -> World:
     made = World()
-    await made.found()
+    await made.found(feature_level=level)
     return made
 
 

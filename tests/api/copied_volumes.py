@@ -6,7 +6,6 @@ from typing import Any
 
 from consensus import commands
 from consensus.commands.volume_group import GroupPlan
-from consensus.log.features import LEVEL
 from consensus.model.copy_record import CopyName, unique_name
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
@@ -18,7 +17,7 @@ from tests.api.conftest import NOW_S, World
 
 class CopyWorld(World):
     async def start(self, nodes: int = 3) -> CopyWorld:
-        await self.found(feature_level=LEVEL)
+        await self.found()
         for number in range(1, nodes + 1):
             if number > 1:
                 await self.add_node(f"node-{number}")

@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from consensus import commands
+from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.alert import Alert, Severity
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.cluster_image import ImageVersion
@@ -43,7 +44,7 @@ class Seeded:
         world, namespace = self.world, self.namespace
         volume = Volume(name=self.volume, namespace=namespace, created_at_s=1.0)
         await self._propose(commands.CreateVolume(volume))
-        target = S3Target(bucket=f"{namespace}-bucket")
+        target = S3Target(bucket=f"{namespace}-bucket", access_key_id="key", secret_key_sealed=b"sealed")
         spec = BackupSpec(name=self.schedule, volume=self.key(self.volume), schedule="@yearly", target=target)
         await self._propose(commands.CreateBackupSchedule(spec))
         await self._make_data()
@@ -136,7 +137,8 @@ class Seeded:
 
     def key(self, name: str) -> str:
         """The key of the row called `name` in this namespace."""
-        return name
+        is_bare = self.namespace == "default" or self.world.fsm.state.feature_level < NAMES_PER_NAMESPACE
+        return name if is_bare else f"{self.namespace}/{name}"
 
     async def _propose(self, command: Any) -> Any:
         outcome = await self.world.propose(command)

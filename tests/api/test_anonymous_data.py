@@ -12,7 +12,7 @@ from api.app import create_app
 from api.formats.apply.wanted import OWNER
 from api.views.stack import LABEL
 from consensus import commands as c
-from consensus.log.features import ANONYMOUS_VOLUMES, LEVEL
+from consensus.log.features import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import anonymous_paths
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 
@@ -24,11 +24,6 @@ MANIFESTS = {"objects": [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name"
 async def image_volumes(image: str, namespace: str) -> Sequence[str] | None:
     """The node has only the image `redis`."""
     return ["/data"] if image == "redis" else None
-
-
-@pytest.fixture
-def level() -> int:
-    return LEVEL
 
 
 @pytest.fixture

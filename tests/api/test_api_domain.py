@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.setting import kinds
 from consensus.queries.certificates import CertificateChoice, list_used_keys, map_wanted_domains
 from consensus.queries.domains import get_api_domain
@@ -18,13 +17,6 @@ from tests.api.test_scopes import scoped
 
 DOMAIN = "hive.shop.dev"
 SETTING = "/config/domains.api"
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 def app(**more: Any) -> dict[str, Any]:

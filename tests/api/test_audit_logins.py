@@ -6,10 +6,11 @@ import base64
 
 import pytest
 
+from consensus.log.features import LEVEL
 from tests.api.conftest import Client, World
 
 
-@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("level", [3, LEVEL])
 async def test_commands_and_refusals_name_their_login(level: int) -> None:
     world = World()
     await world.found(feature_level=level)

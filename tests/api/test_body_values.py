@@ -7,20 +7,12 @@ from typing import Any
 import pytest
 
 from consensus.commands import DeployApp, SetSetting
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.setting import kinds
 
 APP = {"name": "web", "image": "nginx"}
 BROKEN_SERVERS = ("host.test:5l4", "host.test:65536", "host.test:²", "[::1", "[x]", "a..test", "x" * 64, "1.2.3.256")
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def refusal(admin: Any, world: Any, method: str, path: str, body: Any) -> str:

@@ -16,7 +16,6 @@ from api.catalog import all_routes
 from api.catch_up import CatchUp
 from api.deps import KeyUnknown
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.job import JobSpec
 from tests.api.conftest import World
 from tests.api.seeding import Seeded
@@ -25,17 +24,12 @@ from tests.api.test_scopes import OURS, scoped
 TIDY = commands.CreateJob(convert({"name": "tidy", "image": "x"}, JobSpec))
 
 
-class InNamespace(Seeded):
-    def key(self, name: str) -> str:
-        return f"{self.namespace}/{name}"
-
-
 async def seed() -> tuple[bytes, bytes, Seeded, dict[str, dict[str, str]]]:
     """Return snapshots from before and after all objects and a user were made, the objects, and two users' headers."""
     leader = World(session="leader")
-    await leader.found(feature_level=LEVEL)
+    await leader.found()
     before = leader.fsm.freeze()()
-    seeded = await InNamespace(leader, "ours").make()
+    seeded = await Seeded(leader, "ours").make()
     await scoped(leader, OURS)
     return before, leader.fsm.freeze()(), seeded, {name: await leader.login(name) for name in ("admin", "nora")}
 

@@ -6,10 +6,6 @@ from typing import Any
 
 import pytest
 
-from tests.api.test_names import world
-
-__all__ = ["world"]
-
 
 @pytest.mark.parametrize(
     ("reference", "place"),

@@ -11,6 +11,7 @@ import trio.testing
 import zstandard
 
 from consensus import commands
+from consensus.log.features import LEVEL
 
 
 @pytest.mark.parametrize(
@@ -67,6 +68,7 @@ async def test_if_match_ignores_changes_of_status(admin: Any, world: Any) -> Non
     assert (await admin.request("POST", "/scale", body, **{"If-Match": headers["ETag"]}))[0] == 412
 
 
+@pytest.mark.parametrize("level", [2, LEVEL])
 async def test_a_retry_with_the_same_idempotency_key_acts_once_and_gets_the_same_response(
     admin: Any, world: Any, make_client: Any
 ) -> None:

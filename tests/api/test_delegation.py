@@ -28,13 +28,6 @@ KEYS = "/auth/api-keys"
 STRONG = "plough nectar violin"
 
 
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
-
-
 async def make_key(world: World, maker: Client, name: str, **body: Any) -> tuple[Client, dict[str, Any]]:
     status, made = await maker.send("POST", KEYS, {"name": name, **body})
     assert status == 201, made
@@ -354,14 +347,15 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
     await world.found()
     admin = Client(world, await world.login())
     seeded = await Seeded(world, "ours").make()
-    await world.propose(commands.BindVolume(seeded.volume, None, "node-1"))
+    await world.propose(commands.BindVolume(seeded.key(seeded.volume), None, "node-1"))
     routes = [r for r in all_routes() if r.reads and not r.media_type.startswith(("text/", "application/json"))]
     routes += [route for route in all_routes() if route.name == "GET /cluster/token"]
     world.containers.read_files = lambda *_, **__: world.upkeep.backup()  # type: ignore[attr-defined]
     stored = "v-20260101T030000Z-1.tar.zst"
     world.volumes.backups[seeded.key(seeded.schedule)] = {stored: b"archive"}
     for route in routes:
-        query = "?path=/data" if route.path.endswith(("/files", "/file")) else ""
+        query = "?namespace=ours" if route.takes_namespace else ""
+        query += "&path=/data" if route.path.endswith(("/files", "/file")) else ""
         path = seeded.path(route).replace("/backups/backup", f"/backups/{stored}")
         answer = await world.app.test_client().head(f"/api{path}{query}", headers=admin.headers)
         assert answer.status_code == 200, route.name

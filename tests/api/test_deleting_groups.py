@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from consensus.log.features import LEVEL
 from consensus.model.versions import KEPT_VERSIONS
 from tests.api.fake_charts import FakeCharts
 from tests.api.test_routes_helm import installed
@@ -15,13 +14,6 @@ from tests.api.test_routes_stacks import PROJECT, put
 
 RELEASE = "/helm/releases/my-release?namespace=shop"
 CLAIM = {"kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": {}}
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 @pytest.mark.parametrize("group", ["stack", "manifests"])

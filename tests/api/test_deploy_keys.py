@@ -12,22 +12,9 @@ from consensus.model.ssh import compute_fingerprint
 from hivemind.client.answers import typed
 from hivemind.client.models import PipelineDetail
 from runtime.pipelines.deploy_keys import generate_key_pair
-from tests.api.conftest import World
 
 KEYGEN = "/security/secrets/keygen"
 PIPELINE = {"name": "web", "repository_url": "git@git.example:ann/web.git", "repository_secret": "key"}
-
-
-@pytest.fixture
-def level() -> int:
-    return DEPLOY_KEYS
-
-
-@pytest.fixture
-async def world(level: int) -> World:
-    made = World()
-    await made.found(feature_level=level)
-    return made
 
 
 async def test_the_answer_has_the_public_half_of_the_stored_key(world: Any, admin: Any) -> None:

@@ -16,6 +16,7 @@ from api.containers import exec_socket
 from api.containers.exec_socket import parse_command
 from api.http.closing import Closing
 from api.http.errors import InvalidRequest
+from consensus.log.features import LEVEL
 from tests.api.websocket_end import WebsocketDisconnectError
 
 
@@ -32,6 +33,7 @@ async def connect(world: Any, path: str, name: str = "olga") -> Any:
     return world.app.test_client().websocket(f"/api{path}{'&' if '?' in path else '?'}token={token}")
 
 
+@pytest.mark.parametrize("level", [2, LEVEL])
 async def test_stdin_stdout_stderr_resize_and_the_exit_code(world: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
     async with await connect(world, f"/containers/{task_id}/exec?command=cat+-u&tty=true&columns=80&rows=24") as socket:

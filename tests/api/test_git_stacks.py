@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
@@ -20,13 +19,6 @@ from consensus.outcomes import Refusal
 from consensus.queries.stack_drift import Drift, find_drift, take_fingerprints
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def follow(client: Any, stack: str = "shop", **settings: Any) -> tuple[int, Any]:

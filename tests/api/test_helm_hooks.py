@@ -11,7 +11,6 @@ import trio
 from api.formats.helm import changes
 from consensus import commands
 from consensus.log.errors import OutcomeUnknown
-from consensus.log.features import LEVEL
 from consensus.model.task import TaskState, TaskStatus
 
 PATH = "/helm/releases/web"
@@ -20,7 +19,7 @@ PATH = "/helm/releases/web"
 @pytest.fixture
 async def world(make_world: Any, nursery: trio.Nursery) -> AsyncIterator[Any]:
     made = make_world()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     nursery.start_soon(made.app.background.run)
     await trio.testing.wait_all_tasks_blocked()
     await made.add_node("node-1")

@@ -11,11 +11,10 @@ from quart.testing.connections import WebsocketResponseError
 from api.catalog import all_routes
 from api.resources.route import Route
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.rights.access import Access
 from consensus.store.tables import NAMESPACED_TABLES
 from runtime.logs.former_container import FormerContainer
-from tests.api.conftest import Client, World
+from tests.api.conftest import Client
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import OURS, scoped
 
@@ -37,13 +36,6 @@ class Missing(InDefault):
     def __init__(self, world: Any, word: str) -> None:
         super().__init__(world, word)
         self.container, self.run, self.deployment, self.pipeline_run = (f"{word}-{n}" for n in range(4))
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def answer(client: Client, method: str, path: str, body: Any, names: Seeded) -> tuple[int, str]:

@@ -17,7 +17,6 @@ from api.auth.identity import Identity
 from api.catalog import all_routes
 from api.http.errors import Conflict
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.log.struct_fields import find_structs, list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
@@ -149,7 +148,7 @@ async def done(client: Any, method: str, path: str, body: Any = None) -> Any:
 async def shop(make_world: Any, make_client: Any) -> Shop:
     made = Shop()
     world = made.world = make_world()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     made.admin = make_client(world, await world.login())
     everything = {"resource": "*", "verb": "*", "scope": "namespace/shop"}
     await done(made.admin, "POST", "/roles", {"name": "shop", "permissions": [everything]})

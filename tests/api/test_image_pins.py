@@ -8,19 +8,10 @@ import pytest
 
 from api.deps import ImageMissing, ImageUnresolved
 from consensus.commands import AdvanceDeployment
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Move
 
 ONE, TWO = "sha256:" + "1" * 64, "sha256:" + "2" * 64
 APP = {"name": "web", "image": "web:1"}
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    """A cluster whose nodes all support image digests."""
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def _deployed(world: Any, admin: Any, **more: Any) -> Any:
@@ -225,7 +216,7 @@ async def test_the_image_of_a_job_is_resolved_when_the_job_is_created_or_replace
 async def test_images_are_not_pinned_until_all_nodes_support_digests(make_world: Any, make_client: Any) -> None:
     """Older nodes cannot read the field, so pinning would make every deploy fail with 409 during a rolling upgrade."""
     world = make_world()
-    await world.found()
+    await world.found(feature_level=1)
     admin = make_client(world, await world.login())
     world.registry.images = {"web:1": ONE}
     status, answer = await admin.send("POST", "/deploy", APP)

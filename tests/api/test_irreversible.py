@@ -15,7 +15,6 @@ from api.catalog import all_routes
 from api.dispatch.batch import run_atomically
 from consensus import commands
 from consensus.apply import apply_function, copy_record
-from consensus.log.features import LEVEL
 from consensus.model.copy_record import FoundCopy
 from consensus.model.node import NodeStatus
 from consensus.queries.copy_records import find_live_copy
@@ -118,7 +117,7 @@ def test_each_way_back_is_a_command(undo: str) -> None:
 @pytest.fixture
 async def world() -> World:
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     await made.add_node("node-2")
     return made
 

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes, all_sockets
-from consensus.log.features import LEVEL
 from consensus.rights.access import NAMESPACED, Access
 from tests.api.conftest import Client, World
 from tests.api.test_access import concrete
@@ -46,7 +45,7 @@ KINDS: dict[str, tuple[str | None, list[str | None], Access, Access]] = {
 async def test_each_kind_gets_past_exactly_the_operations_of_its_rights(kind: str) -> None:
     name, roles, in_cluster, in_namespace = KINDS[kind]
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     await make_tenant(world, Client(world, await world.login()))
     await scoped(world, OURS)
     client = Client(world, {} if name is None else await world.login(name))

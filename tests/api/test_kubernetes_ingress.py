@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from api.formats.apply.wanted import Wanted
 from api.formats.kubernetes.manifests import translate_manifests
-from consensus.log.features import LEVEL
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import NOW_S, World
 from tests.hivemind.certificates.making import made
@@ -247,10 +246,3 @@ async def test_tls_secrets_become_certificates(admin: Any, world: World) -> None
         ["update"],
     ]
     assert (await admin.get("/certificates/a-tls"))["domains"] == ["a.example", "b.example"]
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made

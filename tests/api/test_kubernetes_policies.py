@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from api.formats.kubernetes.manifests import translate_manifests
-from consensus.log.features import LEVEL
 
 NAME = "kubernetes.io/metadata.name"
 WEB = {
@@ -97,13 +96,6 @@ def test_expressions_without_their_values_are_refused() -> None:
         "NetworkPolicy p.selector.expressions[0].values: expected at least one for In",
         "NetworkPolicy p.selector.expressions[1].values: expected none for Exists",
     ]
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def test_policies_are_applied_with_their_apps(admin: Any) -> None:

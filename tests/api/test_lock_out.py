@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from consensus.commands import AddNode
-from consensus.log.features import LEVEL
 from consensus.model.cluster import Cluster
 from tests.api.conftest import World
 from tests.consensus.making import facts
@@ -23,8 +22,8 @@ class RecordingWorld(World):
 
 async def test_no_secret_that_the_old_member_key_sealed_stays_in_use(make_client: Any) -> None:
     world = RecordingWorld()
-    await world.found(feature_level=LEVEL)
-    await world.proposer.propose(AddNode("stolen", facts(9, feature_level=LEVEL)))
+    await world.found()
+    await world.proposer.propose(AddNode("stolen", facts(9)))
     first = world.fsm.state.cluster
     admin = make_client(world, await world.login())
     status, answer = await admin.send("POST", "/nodes/stolen/lock-out", {"force": True})

@@ -4,18 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.log.features import LEVEL
-
 MAP = {"configMap": {"name": "site"}}
 NESTED = {"configMap": {"name": "site", "items": [{"key": "a", "path": "sub/a", "mode": 0o755}]}}
 KEY = {"secret": {"secretName": "key", "defaultMode": 0o400}}
-
-
-@pytest.fixture
-async def world(make_world):
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 @pytest.mark.parametrize(

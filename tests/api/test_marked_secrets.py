@@ -18,7 +18,6 @@ from graphql import get_named_type, is_object_type, is_required_argument
 from api.catalog import all_routes
 from api.graphql.schema import schema
 from api.routes.nouns import NOUNS
-from consensus.log.features import LEVEL
 from consensus.log.struct_fields import find_structs
 from consensus.model.mount_passwords import hide_passwords
 from consensus.queries import sealed
@@ -195,13 +194,6 @@ CARELESS: list[tuple[str, Any]] = [
     ("POST /graphql", {"query": "{ __typename }", "variables": {"unused": SECRET}, "extensions": {"a": SECRET}}),
 ]
 """Secrets in requests that may be refused, mostly because they are in the wrong place."""
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 @pytest.fixture

@@ -9,10 +9,9 @@ import pytest
 from api.catalog import all_routes
 from api.resources.names import map_named_variables
 from api.resources.route import Route
-from consensus.log.features import LEVEL
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
-from tests.api.conftest import Client, World
+from tests.api.conftest import Client
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import scoped
 
@@ -28,16 +27,6 @@ class Alike(Seeded):
         super().__init__(world, namespace)
         self.app = self.volume = self.service = self.schedule = self.secret = self.config_file = self.pipeline = "db"
         self.job = "nightly"
-
-    def key(self, name: str) -> str:
-        return name if self.namespace == "default" else f"{self.namespace}/{name}"
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 def rows(world: Any, namespace: str) -> dict[tuple[str, str], Any]:

@@ -9,10 +9,8 @@ import pytest
 
 from api.admission.numbers import RULES, SETTINGS, _judge, judge_body
 from api.catalog import all_routes
-from consensus.log.features import LEVEL
 from consensus.log.struct_fields import find_structs, walk_structs
 from consensus.model.setting import kinds
-from tests.api.conftest import World
 
 HARMLESS = {
     "names something": """container_port host_port service_port target_port terminal_port port port_min port_max status
@@ -69,13 +67,6 @@ def test_no_default_gets_a_warning():
                 assert not list(_judge(field.name, field.default, rule))
     assert not [text for key, rule in SETTINGS.items() for text in _judge(key, kinds()[key].default, rule)]
     assert judge_body(None) == []
-
-
-@pytest.fixture
-async def world():
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 def schedule(**more):

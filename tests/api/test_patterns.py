@@ -12,6 +12,7 @@ from api.catalog import all_routes
 from api.http.body import decode
 from api.http.errors import InvalidRequest
 from consensus.commands import DeployApp
+from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE
 from consensus.model.app_spec import AppSpec
 
 SAMPLES = ("a1", "1", "444", "/a", "icmp", "critical", "a@b.test", "sha256:" + "1" * 64, "")
@@ -45,7 +46,9 @@ def test_patterns_admit_no_line_break_and_no_lookalike():
                     decode(msgspec.json.encode(value), kind)
 
 
-@pytest.mark.parametrize(("name", "namespace"), [("nl\n", "default"), ("web", "shop\n")])
+@pytest.mark.parametrize(
+    ("name", "namespace", "level"), [("nl\n", "default", LEVEL), ("web", "shop\n", NAMES_PER_NAMESPACE - 1)]
+)
 async def test_a_stored_name_with_a_line_break_can_be_read_and_deleted(admin, world, name, namespace):
     await world.propose(DeployApp(AppSpec(name=name, namespace=namespace, image="i")))
     path = f"/apps/{quote(name)}"

@@ -4,23 +4,14 @@ from __future__ import annotations
 
 import json
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from api.views.differences import compare_files
 from consensus.commands import AdvanceDeployment
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Move
 
 WEB = {"image": "nginx:1", "environment": {"A": "1", "GONE": "x"}, "x-hivemind": {"routes": ["shop.example.com=80"]}}
-
-
-@pytest.fixture
-async def world(make_world):
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def put(client, compose, **options):

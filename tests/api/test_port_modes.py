@@ -28,18 +28,6 @@ spec: {selector: {app: web}, type: %s, ports: [{port: 80%s}], externalTrafficPol
 OWN = {"target": 80, "published": "8080", "mode": "host"}
 
 
-@pytest.fixture
-def level():
-    return 4
-
-
-@pytest.fixture
-async def world(make_world, level):
-    made = make_world()
-    await made.found(feature_level=level)
-    return made
-
-
 def list_modes(world, app):
     return [port.mode for port in find_coming_spec(world.fsm.state, world.fsm.state.apps[app]).ports]
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from api.formats.pull_request_hooks import parse_pull_request
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import REMEMBERED_S, name_preview
@@ -125,13 +124,6 @@ class Shop:
     async def wait(self, seconds):
         self.world.clock.now_s += seconds
         self.admin.headers = await self.world.login()
-
-
-@pytest.fixture
-async def world(make_world):
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 import pytest
 
 from consensus import commands
+from consensus.log.features import LEVEL
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.pipeline_trigger import PipelineTriggers
@@ -47,6 +48,7 @@ async def _post(world: Any, path: str, body: bytes, **headers: str) -> tuple[int
 
 
 @pytest.mark.parametrize("server", ["github", "github form", "gitea", "forgejo", "gitlab"])
+@pytest.mark.parametrize("level", [3, LEVEL])
 async def test_a_push_starts_a_run_with_its_commit_once(world: Any, admin: Any, server: str) -> None:
     path, secret = await _hook(world, admin)
     body = json.dumps(_payload()).encode()

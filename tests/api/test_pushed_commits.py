@@ -9,7 +9,6 @@ import pytest
 
 from consensus import commands as c
 from consensus.apply.pipeline_run import runs_of
-from consensus.log.features import LEVEL
 from consensus.model.pipeline_run import CLONE, Commit, PipelineRunStatus
 from runtime.pipelines import execution
 from runtime.pipelines.git_urls import CheckoutFailed
@@ -17,13 +16,6 @@ from tests.api.conftest import Client
 from tests.api.git_stacks import URL, execute, get_pipeline, list_runs, push
 
 A, B, C, D = (digit * 40 for digit in "abcd")
-
-
-@pytest.fixture
-async def world(make_world):
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 class Hooked:

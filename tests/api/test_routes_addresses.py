@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from api.deps import MemberView
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.cloud_provider import CloudProvider
 from runtime.addresses.services import AddressStatus, ProbeRequest, ProbeResult
 from tests.api.conftest import Client, World
@@ -26,7 +25,7 @@ NO_SUBNET = ProbeResult(problem="the machine has no interface with a subnet that
 @pytest.fixture
 async def world() -> World:
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     for node_id in NODES[1:]:
         await made.add_node(node_id)
     return made

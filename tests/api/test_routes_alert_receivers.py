@@ -6,18 +6,8 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import LEVEL
-from tests.api.conftest import World
-
 HOOK = {"name": "ops", "webhook": {"url": "https://ops.example/in"}}
 MAIL = {"to": ["ops@example.com"], "from": "hivemind@example.com", "server": "mail.example:587"}
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def test_a_receiver_is_created_tested_and_deleted(world: Any, admin: Any) -> None:

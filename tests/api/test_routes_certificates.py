@@ -6,12 +6,10 @@ import json
 from typing import Any
 
 import httpx2
-import pytest
 import trio
 
 from consensus import commands as c
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import LEVEL
 from consensus.model.certificate import CertificateOrder
 from consensus.queries.certificates import CertificateChoice
 from consensus.replica.challenges import Challenges
@@ -21,13 +19,6 @@ from tests.api.conftest import NOW_S, World
 from tests.hivemind.certificates.making import Made, made
 
 PATH = "/certificates"
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 def own(*domains: str, days: int = 60) -> Made:

@@ -9,7 +9,6 @@ import trio
 
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import MachinePhase
 from tests.api.conftest import World
 
@@ -23,13 +22,6 @@ MACHINE = {
     "disk_size_gb": 20,
     "tags": {"Environment": "Production"},
 }
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def _lead(world: World, phase: MachinePhase, message: str = "") -> None:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from consensus import commands
+from consensus.log.features import LEVEL, VOLUME_COPIES
 from consensus.model.alert import Alert, Severity
 
 GIB = 1 << 30
@@ -100,7 +103,8 @@ async def test_node_health(admin: Any, world: Any) -> None:
     assert (away["cpu_usage"], away["network_status"], away["health_history"]) == (None, "disconnected", [])
 
 
-async def test_volumes(admin: Any, world: Any) -> None:
+@pytest.mark.parametrize(("level", "data_status"), [(VOLUME_COPIES - 1, "unknown"), (LEVEL, "empty")])
+async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
     body = {"name": "data", "size": "10G", "type": "local", "labels": {"app": "db"}}
     assert await admin.send("POST", "/volumes/create", body) == (
         201,
@@ -135,7 +139,7 @@ async def test_volumes(admin: Any, world: Any) -> None:
         "without_quota": "warn",
         "cloned_from": None,
         "snapshot": False,
-        "status": "unknown",
+        "status": data_status,
         "message": "",
         "copies": 1,
         "pooled": False,

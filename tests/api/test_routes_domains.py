@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 from msgspec.structs import asdict, replace
 
 from consensus.commands import ReportConditions, ReportDomains
-from consensus.log.features import LEVEL
 from consensus.model.domain_health import DomainReport, Trouble
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.queries.awaited_ports import AwaitedPorts
@@ -22,13 +20,6 @@ ROUTES = [
     {"domain": "shop.example.com", "path": "/old", "redirect": "https://www.example.com"},
     {"domain": "plain.example.com", "tls": "off"},
 ]
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def closed(world: World, message: str) -> None:

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.backup import DumpApproval
 from tests.consensus.making import facts
 
@@ -62,7 +61,7 @@ class Shop:
 async def shop(make_world: Any, make_client: Any) -> Shop:
     made = Shop()
     made.world, made.make_client = make_world(), make_client
-    await made.world.found(feature_level=LEVEL)
+    await made.world.found()
     made.admin = make_client(made.world, await made.world.login())
     return made
 
@@ -135,8 +134,8 @@ async def test_an_older_backup_is_no_default_while_the_newest_is_on_another_node
     await shop.prepare(["*:*"])
     await shop.do("PUT", "/backup-schedules/s", {**BODY, "name": "s", "target": {"type": "directory", "path": "/b"}})
     newest = "v-20260202T030000Z-2.postgres.dump.zst"
-    await shop.world.propose(commands.AddNode("other", facts(9, feature_level=LEVEL)))
-    await shop.world.propose(commands.StartNode("other", boot_id="b", facts=facts(9, feature_level=LEVEL)))
+    await shop.world.propose(commands.AddNode("other", facts(9)))
+    await shop.world.propose(commands.StartNode("other", boot_id="b", facts=facts(9)))
     await shop.do("DELETE", "/apps/db")
     await shop.world.propose(commands.BindVolume("shop/v", "node-1", "other", "there"))
     await shop.world.propose(commands.TriggerBackup("shop/s"))

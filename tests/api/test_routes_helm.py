@@ -10,16 +10,7 @@ import pytest
 
 from api.formats.helm.keeping import list_objects_to_keep
 from api.formats.helm.releases import Revision
-from consensus.log.features import LEVEL
 from tests.api.test_scopes import scoped
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
-
 
 REPOSITORY = {
     "name": "bitnami",

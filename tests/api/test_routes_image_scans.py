@@ -9,7 +9,6 @@ import trio
 
 from api.admission import image_checks
 from consensus.commands import Batch, DeployApp
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import Severity, Vulnerability, summarize_unidentified
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport
@@ -33,7 +32,7 @@ POLICY = {"id": "strict"}
 async def vulnerable() -> World:
     """The registry has `nginx:latest` with one vulnerability."""
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     world.registry.images["nginx:latest"] = DIGEST
     world.scans.found["nginx:latest"] = [VULNERABILITY]
     return world

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.copy_record import CopyName, CopySize, FoundCopy, copy_id
 from consensus.model.node import NodeStatus
 from tests.api.conftest import World
@@ -18,7 +17,7 @@ from tests.api.test_scopes import scoped
 @pytest.fixture
 async def world() -> World:
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     await made.add_node("node-2")
     return made
 

@@ -9,7 +9,6 @@ import pytest
 import yaml
 
 from api.formats.apply.changes import find_coming_spec
-from consensus.log.features import LEVEL
 from consensus.model.namespace import name_from
 from tests.api.test_routes_stacks import put
 
@@ -95,13 +94,6 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: r, image: report}]}}}}
 """
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 def documents(text: str = MANIFESTS) -> list[Any]:

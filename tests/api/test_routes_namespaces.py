@@ -4,22 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
-from consensus.log.features import LEVEL
-from tests.api.conftest import Client, World
+from tests.api.conftest import Client
 from tests.api.test_names import Alike
 from tests.api.test_scopes import scoped
 
 PATHS = {"secrets": "/security/secrets", "config_files": "/config-files"}
 EMPTY = {"apps": 0, "jobs": 0, "services": 0, "volumes": 0, "secrets": 0, "config_files": 0}
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def names(client: Client, query: str = "") -> list[str]:

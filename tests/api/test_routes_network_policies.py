@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import Placement, PlaceTasks, ReportConditions, StartNode
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from tests.api.conftest import World
@@ -29,13 +28,6 @@ WEB_TO_DB = {
     "encryption_required": False,
     "traffic_logging": True,
 }
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def test_a_policy_is_not_shown_as_enforced_on_a_node_that_cannot_isolate(admin: Any, world: World) -> None:

@@ -6,17 +6,9 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import LEVEL
 from tests.api.conftest import World
 
 ALL = ["node", "container", "health", "network", "scheduler"]
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def test_metrics_get_a_port_and_lose_it(world: Any, admin: Any) -> None:

@@ -6,7 +6,6 @@ from api.interfaces.reboots import CHECK_REBOOT, RebootObstacles
 from api.interfaces.upgrade import READ_UPGRADE, LastUpgrade, Upgrade, UpgradeStatus
 from consensus.commands import DelayReboot
 from consensus.commands.reboot import RebootPosition
-from consensus.log.features import LEVEL
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
 
@@ -16,7 +15,7 @@ PATH = "/cluster/reboot"
 @pytest.fixture
 async def world():
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     await world.add_node("node-2")
     return world
 

@@ -7,7 +7,7 @@ import pytest
 
 from api.http.errors import PermissionDenied
 from consensus.commands import ChangeSettings, DeployApp
-from consensus.log.features import LEVEL, compute_level
+from consensus.log.features import compute_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.route_login import RouteLogin
@@ -27,7 +27,7 @@ def make_app(**changes):
 @pytest.fixture
 async def world():
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     await Client(made, await made.login()).send("PUT", "/config/domains.api", {"value": "hive.test"})
     return made
 

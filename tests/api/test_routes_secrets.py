@@ -10,20 +10,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.secret import SecretUnavailable
-from tests.api.conftest import World
 from tests.api.test_scopes import scoped
 
 VALUE = "correct horse battery staple"
 PATH = "/security/secrets"
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def test_the_operations_of_the_reference(admin: Any) -> None:

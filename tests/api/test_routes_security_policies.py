@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from consensus.log.features import LEVEL
+
 PATH = "/security/policies"
 REFERENCE = {
     "id": "images",
@@ -17,6 +19,7 @@ REFERENCE = {
 }
 
 
+@pytest.mark.parametrize("level", [3, LEVEL])
 async def test_a_policy_with_the_fields_of_the_api_reference(admin: Any) -> None:
     assert (await admin.send("POST", PATH, REFERENCE))[0] == 201
     assert (await admin.send("POST", PATH, REFERENCE))[0] == 409

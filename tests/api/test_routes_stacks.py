@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import ReportFacts
-from consensus.log.features import LEVEL
 
 PROJECT: dict[str, Any] = {
     "services": {
@@ -33,13 +32,6 @@ PROJECT: dict[str, Any] = {
     "secrets": {"password": {"content": "pw"}},
     "configs": {"settings": {"content": "a = 1"}},
 }
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 def with_service(name: str, **keys: Any) -> dict[str, Any]:

@@ -6,20 +6,11 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import LEVEL
-
 FINANCE = {
     "name": "Finance",
     "namespaces": ["finance"],
     "resource_quotas": {"cpu_limit": 2, "max_containers": 3},
 }
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
+from consensus.log.features import VOLUME_COPIES
 from consensus.model.node import NodeStatus
 from runtime.volumes.results import ArchiveRefused, VolumeBusy, VolumeNotHere, VolumeStorageFull, VolumeUnreachable
 
@@ -90,6 +91,7 @@ async def test_clones_and_snapshots_are_separate_volumes(admin: Any, world: Any)
     assert (status, error["message"].startswith("snapshot: expected")) == (400, True)
 
 
+@pytest.mark.parametrize("level", [VOLUME_COPIES - 1])
 async def test_older_nodes_are_not_asked_for_a_snapshot_on_another_node(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
     await make(admin, world)

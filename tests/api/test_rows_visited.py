@@ -19,7 +19,6 @@ from api.catalog import all_routes
 from api.openapi.examples import example_of
 from consensus import commands
 from consensus.apply import app as apply_app
-from consensus.log.features import LEVEL
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
@@ -78,15 +77,10 @@ def _no_tuples(monkeypatch):
     monkeypatch.setattr(lookups, "_FEW", 0)
 
 
-class Crowded(Seeded):
-    def key(self, name):
-        return name if self.namespace == "default" else f"{self.namespace}/{name}"
-
-
 async def make_snapshots():
     """Return a snapshot of each size, and the objects of each user."""
     world = World(session="first")
-    await world.found(feature_level=LEVEL)
+    await world.found()
     await world.add_node("node-2")
     tina = replace(make_user("tina", ""), tenant="crowd")
     quotas = Quotas(cpu_limit=999, memory_limit="999G", storage_limit="999G", max_containers=9999, max_services=9999)
@@ -102,7 +96,7 @@ async def make_snapshots():
     )
     member = commands.SetMember("crowd", "tina", "operator")
     Feed(world.fsm).accepted(commands.CreateTenant(tenant), commands.CreateUser(tina), member)
-    seeded = {user: await Crowded(world, namespace).make() for user, namespace in USERS.items()}
+    seeded = {user: await Seeded(world, namespace).make() for user, namespace in USERS.items()}
     snapshots = []
     for numbers in (range(SMALL), range(SMALL, LARGE)):
         grow(world.fsm, numbers, nodes=["node-2"])

@@ -16,7 +16,6 @@ from api.auth import run_tokens
 from api.catalog import all_routes
 from api.serve import serve
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.origin import Origin
 from consensus.outcomes import Refusal
@@ -27,13 +26,6 @@ from tests.api.test_routes_stacks import PROJECT, of, put, with_service
 
 SPEC = {"name": "shop", "namespace": "shop", "repository_url": "https://example.com/shop", "stack_config": {}}
 BIND = {"image": "nginx", "volumes": [{"type": "bind", "source": "/srv", "target": "/srv"}]}
-
-
-@pytest.fixture
-async def world():
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def begin_run(world, owner):
@@ -196,7 +188,7 @@ async def test_variables_are_no_way_to_the_rights_of_the_owner(world, admin, own
 
 async def test_the_port_of_runs_answers_only_their_tokens_and_has_no_rate_limit():
     world = World(requests_per_ip_per_minute=5, requests_per_user_per_hour=5)
-    await world.found(feature_level=LEVEL)
+    await world.found()
     admin = Client(world, await world.login())
     _, run = await begin_run(world, admin)
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

@@ -16,6 +16,7 @@ from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
 from api.routes.nouns import NOUNS
 from consensus import commands
+from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE
 from consensus.rights.access import NAMESPACED
 from consensus.store.tables import NAMESPACED_TABLES
 from tests.api.conftest import Client, World
@@ -38,7 +39,7 @@ async def scoped(world: Any, *permissions: tuple[str, str, str], name: str = "no
 
 
 OURS = ("*", "*", "namespace/ours")
-ROW_IN_BODY = {"/scale": 404, "/restart": 404, "/deployments": 404, "/volumes/delete": 404, "/backup-schedules": 400}
+ROW_IN_BODY = {"/scale": 404, "/restart": 404, "/deployments": 404, "/volumes/delete": 404, "/backup-schedules": 404}
 ROW_IN_BODY["/domains/{domain}"] = 404
 """The statuses of routes whose body names a row, if there is none."""
 
@@ -46,6 +47,8 @@ ROW_IN_BODY["/domains/{domain}"] = 404
 async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, str]:
     """The status and text of the response."""
     path = seeded.path(route)
+    if seeded.key(seeded.app) != seeded.app and (route.place is not None or not route.reads):
+        path += f"?namespace={seeded.namespace}"
     body = None if route.reads else seeded.body(route)
     # HEAD gets the same status as GET without starting a stream.
     method = "HEAD" if route.reads and route.listing is None else route.method
@@ -56,7 +59,8 @@ async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, 
 
 
 @pytest.mark.parametrize("route", SCOPED, ids=lambda route: route.name)
-async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route) -> None:
+@pytest.mark.parametrize("level", [pytest.param(NAMES_PER_NAMESPACE - 1, marks=pytest.mark.slow), LEVEL])
+async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route, level: int) -> None:
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
     for seeded in (ours, theirs) if route.path.startswith("/databases") else ():
         await seeded.add_database()
@@ -66,6 +70,9 @@ async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any
     if route.place is not None or not route.reads:
         # A row elsewhere is answered as a missing one. What would be created elsewhere is refused.
         expected = 404 if route.place is not None else ROW_IN_BODY.get(route.path, 403)
+        if route.name == "POST /backup-schedules" and level < NAMES_PER_NAMESPACE:
+            # The request names no namespace, so its volume is missing in the client's own.
+            expected = 400
         assert status == expected, (status, text)
         if text:
             message = json.loads(text)["error"]["message"]
@@ -123,8 +130,8 @@ async def test_a_batch_checks_the_permission_of_each_operation(world: Any) -> No
     theirs = await Seeded(world, "theirs").make()
     client = await scoped(world, OURS)
     operations = [
-        {"method": "POST", "path": "/scale", "body": {"name": theirs.app, "replicas": 1}},
-        {"method": "GET", "path": f"/apps/{theirs.app}"},
+        {"method": "POST", "path": "/scale", "body": {"name": theirs.key(theirs.app), "replicas": 1}},
+        {"method": "GET", "path": f"/apps/{theirs.app}?namespace=theirs"},
         {"method": "POST", "path": "/deploy", "body": {"name": "x", "image": "x", "namespace": "ours"}},
     ]
     results = (await client.send("POST", "/batch", {"operations": operations}))[1]["results"]
@@ -132,16 +139,22 @@ async def test_a_batch_checks_the_permission_of_each_operation(world: Any) -> No
     both = [operations[2] | {"body": {"name": "y", "image": "x", "namespace": "ours"}}, operations[0]]
     status, error = await client.send("POST", "/batch", {"operations": both, "atomic": True})
     assert (status, error["code"]) == (404, "resource_not_found")
-    assert error["message"].startswith("operation 1: there is no app 'ours/theirs-app'")
-    assert "y" not in world.fsm.state.apps
+    assert error["message"].startswith("operation 1: there is no app 'theirs/theirs-app'")
+    assert "ours/y" not in world.fsm.state.apps
 
 
-async def test_an_atomic_batch_checks_permissions_on_objects_that_it_creates(world: Any) -> None:
+@pytest.mark.parametrize(("level", "name"), [(NAMES_PER_NAMESPACE - 1, "x"), (LEVEL, "ours/x")])
+async def test_an_atomic_batch_checks_permissions_on_objects_that_it_creates(world: Any, name: str) -> None:
     """The second operation's namespace is known only after the first one has created the app."""
-    client = await scoped(world, ("create", "apps", "namespace/ours"), ("update", "apps", "namespace/other"))
+    client = await scoped(
+        world,
+        ("create", "apps", "namespace/ours"),
+        ("read", "apps", "namespace/ours"),
+        ("update", "apps", "namespace/other"),
+    )
     operations = [
         {"method": "POST", "path": "/deploy", "body": {"name": "x", "image": "x", "namespace": "ours"}},
-        {"method": "POST", "path": "/scale", "body": {"name": "x", "replicas": 3}},
+        {"method": "POST", "path": "/scale", "body": {"name": name, "replicas": 3}},
     ]
     status, error = await client.send("POST", "/batch", {"operations": operations, "atomic": True})
     assert (status, error["message"].partition(";")[0]) == (
@@ -160,6 +173,22 @@ async def test_cached_responses_are_not_shared_between_users_of_different_scopes
 
 
 async def test_objects_cannot_refer_to_or_move_to_another_namespace(world: Any, admin: Any) -> None:
+    theirs = await Seeded(world, "theirs").make()
+    own = {"name": "x", "image": "x", "namespace": "ours"}
+    mounts = [{"name": theirs.key(theirs.volume), "mount_path": "/x"}]
+    for method, path, fields, expected in (
+        ("POST", "/deploy", {"volumes": mounts}, 400),
+        ("POST", "/deploy", {"service": theirs.key(theirs.service)}, 400),
+        ("POST", "/jobs", {"volumes": mounts}, 400),
+        ("PUT", f"/apps/{theirs.app}?namespace=theirs", {"name": theirs.app}, 409),
+        ("PUT", f"/jobs/{theirs.job}?namespace=theirs", {"name": theirs.job}, 409),
+    ):
+        status, error = await admin.send(method, path, own | fields)
+        assert (status, "namespace" in error["message"]) == (expected, True), (path, error)
+
+
+@pytest.mark.parametrize("level", [NAMES_PER_NAMESPACE - 1])
+async def test_cluster_wide_names_cannot_refer_to_or_move_to_another_namespace(world: Any, admin: Any) -> None:
     theirs = await Seeded(world, "theirs").make()
     own = {"name": "x", "image": "x", "namespace": "ours"}
     mounts = [{"name": theirs.volume, "mount_path": "/x"}]

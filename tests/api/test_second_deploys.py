@@ -8,18 +8,10 @@ import pytest
 
 from api.deps import ImageUnresolved
 from api.formats.apply.changes import find_coming_spec
-from consensus.log.features import LEVEL
 from tests.api.test_routes_stacks import of, put
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 CIPHERTEXT = "ENC[AES256_GCM,data:Tr7o=,iv:1=,tag:No=,type:str]"
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def deploy_text(admin: Any, text: str, *, profiles: str = "", **options: Any) -> Any:

@@ -18,7 +18,6 @@ from api.auth import tokens
 from api.auth.identity import ENROLMENT
 from api.catalog import all_routes, all_sockets
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.queries import sealed
 from consensus.rights.access import Access
 from tests.api.conftest import Client, World
@@ -26,13 +25,6 @@ from tests.api.test_access import basic, concrete
 from tests.api.test_delegation import STRONG, make_key
 from tests.api.test_scopes import scoped
 from tests.support.authenticator_app import compute_code
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 class Person:

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from api.formats.apply.substitutions import conceal
 from api.formats.apply.wanted import Wanted
 from api.formats.helm.charts.model import RenderedChart
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.secret_references import expand
 from consensus.store.tables import TABLES
@@ -80,7 +79,7 @@ WAYS = {
 @pytest.fixture
 async def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     admin = Client(made, await made.login())
     for name, value in (("one", f"{SINGLE}\n"), ("list", f"TWO={LISTED}\nPORT=80")):
         await must(admin, "POST", "/security/secrets/create", {"name": name, "namespace": "stack", "value": value})

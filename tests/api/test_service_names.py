@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from api.formats.apply.changes import find_coming_spec
 from api.formats.apply.free_ports import FREE_PORTS
 from consensus import commands
+from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from runtime.tasks.container_spec import Replica, container_spec
 from runtime.tasks.service_links import make_service_links
@@ -38,18 +39,6 @@ kind: Service
 metadata: {name: peers}
 spec: {selector: {app: cache}, clusterIP: None, ports: [{port: 7000}]}
 """
-
-
-@pytest.fixture
-def level():
-    return 4
-
-
-@pytest.fixture
-async def world(make_world, level):
-    made = make_world()
-    await made.found(feature_level=level)
-    return made
 
 
 async def deploy(admin, stack="shop", status=200, dry_run=False, **services):
@@ -163,9 +152,9 @@ async def test_a_cluster_that_is_not_upgraded_deploys_as_before_and_says_so(worl
 async def test_workloads_of_an_earlier_version_neither_restart_nor_run_again(world, admin):
     await apply(admin)
     revision = world.fsm.state.apps["cache"].revision
-    facts = replace(world.fsm.state.nodes["node-1"].facts, feature_level=4)
+    facts = replace(world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)
     await world.propose(commands.StartNode(node_id="node-1", boot_id="b2", facts=facts))
-    await world.propose(commands.RaiseFeatureLevel(4))
+    await world.propose(commands.RaiseFeatureLevel(LEVEL))
     assert list_changes(await apply(admin)) == [("cache", "update"), ("fill", "update")]
     state = world.fsm.state
     assert (state.apps["cache"].revision, len(state.list_runs("fill"))) == (revision, 1)

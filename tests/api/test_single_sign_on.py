@@ -17,7 +17,6 @@ from api.auth.run_identity import find_owner_identity
 from api.catch_up import CatchUp
 from api.http.errors import AuthenticationFailed
 from consensus import commands
-from consensus.log.features import LEVEL
 from runtime.user_urls import UserUrls
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_access import basic
@@ -94,7 +93,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(ssl, "create_default_context", lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     made = World()
     made.app = create_app(replace(made.deps, urls=UserUrls([ipaddress.ip_network("127.0.0.1/32")])))
-    await made.found(feature_level=LEVEL)
+    await made.found()
     return made
 
 

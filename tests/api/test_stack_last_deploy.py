@@ -4,19 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from api.views.stack import apps_by_stack, stack_detail
 from consensus.commands import AdvanceDeployment
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Move
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def deploy(admin: Any, world: Any, image: str, comment: str = "", restart: str = "always") -> Any:

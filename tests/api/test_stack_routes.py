@@ -13,7 +13,6 @@ from api.formats.compose.loader.canonical import canonicalise
 from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import NO_TIMEOUT, HttpRoute, Redirect
 from hivemind.cli.specs.app_spec import read_file_spec
@@ -313,10 +312,3 @@ async def test_a_domain_moves_from_one_service_to_another(admin: Any, world: Wor
         status, answer = await admin.send("PUT", "/stacks/shop", project(owner))
         assert status == 200, answer
         assert (await admin.get("/domains/shop.example"))["apps"] == [owner]
-
-
-@pytest.fixture
-async def world() -> World:
-    made = World()
-    await made.found(feature_level=LEVEL)
-    return made

@@ -10,14 +10,6 @@ import pytest
 
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
-from consensus.log.features import LEVEL
-
-
-@pytest.fixture
-async def world(make_world: Any) -> Any:
-    made = make_world()
-    await made.found(feature_level=LEVEL)
-    return made
 
 
 async def deploy(admin: Any, folder: Path, services: dict[str, Any], *, embeds: bool = True) -> tuple[int, Any]:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.log.features import ENDING_APPS
+from consensus.log.features import ENDING_APPS, LEVEL
 
 
-@pytest.fixture(params=[ENDING_APPS - 1, ENDING_APPS], ids=["by events", "by the state"])
+@pytest.fixture(params=[ENDING_APPS - 1, LEVEL], ids=["by events", "by the state"])
 async def world(make_world, request):
     made = make_world()
     await made.found(feature_level=request.param)

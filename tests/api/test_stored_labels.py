@@ -8,7 +8,6 @@ import pytest
 
 from api.catalog import all_routes
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.versions import HELM_KIND
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
@@ -31,7 +30,7 @@ LISTS = [
 async def test_lists_answer_whatever_the_labels_say(kind: str, value: str | None) -> None:
     assert {"failed", "url", HELM_KIND} <= set(KEYS)
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     admin = Client(world, await world.login())
     await admin.send("POST", "/security/secrets/create", {"name": f"helm-{kind}.a", "value": "x"})
     before = {path: (await admin.request("GET", path))[0] for path in LISTS}

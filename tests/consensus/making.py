@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, TaskReport
+from msgspec.structs import replace
+
+from consensus.commands import AddNode, AnyCommand, FoundCluster, ReportTasks, StartNode, TaskReport
 from consensus.log.entry import CommandId, Entry, encode
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
 from consensus.model.node import NodeFacts
@@ -26,6 +29,7 @@ CLUSTER = Cluster(
     token_key_sealed=b"token",
     join_secret_hash="hash",
     join_secret_sealed=b"secret",
+    feature_level=LEVEL,
 )
 ADMIN = User(id="u1", username="admin", password_hash="argon", role=Role.ADMIN, created_at_s=1.0)
 
@@ -35,7 +39,7 @@ def facts(
     *,
     cpu: float = 4.0,
     memory_gib: float = 8.0,
-    feature_level: int = 1,
+    feature_level: int = LEVEL,
     engine: str = "",
     **labels: str,
 ) -> NodeFacts:
@@ -63,15 +67,27 @@ def running(restart_count: int = 0, health: Health = Health.HEALTHY) -> TaskStat
 class Feed:
     """Applies commands to a state machine, each as a log entry one second after the previous one.
 
+    Without `fsm`, the first entry founds `CLUSTER` at the feature level `level`, with the fields in `of_cluster`.
     `origin`: the user's request that all commands come from; by default they are the leader's.
     """
 
-    def __init__(self, fsm: StateMachine | None = None, *, session: str = "test", origin: Origin | None = None) -> None:
+    def __init__(
+        self,
+        fsm: StateMachine | None = None,
+        *,
+        level: int = LEVEL,
+        session: str = "test",
+        origin: Origin | None = None,
+        **of_cluster: Any,
+    ) -> None:
         self.origin = origin
         self.fsm = fsm or StateMachine()
         self.session = session
         self.number = 0
         self.entries: list[bytes] = []
+        if fsm is None:
+            # At time 0, so that the log is not ahead of any test's clock.
+            self(FoundCluster(replace(CLUSTER, feature_level=level, **of_cluster), ADMIN), time_s=0.0)
 
     @property
     def state(self) -> State:
@@ -118,3 +134,8 @@ class Feed:
             assert node_id is not None, f"{task_id} is not placed"
             outcome = self(ReportTasks(node_id, [TaskReport(task_id, status)]))
         return outcome
+
+
+def founded_machine(level: int = LEVEL, **of_cluster: Any) -> StateMachine:
+    """Return the state machine of a new cluster. One without a cluster would be at feature level 1."""
+    return Feed(level=level, session="founder", **of_cluster).fsm

@@ -18,7 +18,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.events import EventLog, Gap, History
 from consensus.replica.follow import follow, format_event_id, resume_position
 from consensus.replica.state_machine import StateMachine
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 
 
 def event(index: int, number: int = 0) -> Event:
@@ -69,7 +69,6 @@ def test_a_snapshot_keeps_the_newest_events_and_the_end_of_the_gap() -> None:
 
 def test_ids_name_epoch_index_and_number() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     text = format_event_id(feed.fsm, EventPosition(7, 2))
     assert text == "e1.7.2"
     assert str(EventId.parse(text)) == text
@@ -80,7 +79,6 @@ def test_ids_name_epoch_index_and_number() -> None:
 
 def test_resuming_continues_after_the_id_and_starts_over_for_another_epoch() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     feed.add_nodes(2)
     newest = feed.fsm.events.newest
     assert resume_position(feed.fsm, None) == newest
@@ -92,7 +90,6 @@ def test_resuming_continues_after_the_id_and_starts_over_for_another_epoch() -> 
 
 async def test_following_yields_past_and_new_events_exactly_once() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     feed.add_nodes(2)
     got: list[EventPosition] = []
     with trio.fail_after(5):
@@ -112,7 +109,6 @@ async def test_following_yields_past_and_new_events_exactly_once() -> None:
 async def test_a_client_can_resume_on_another_node() -> None:
     """One replica has applied the whole log, the other a snapshot and the entries after it."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     feed.add_nodes(3)
     other = StateMachine()
     other.restore(feed.fsm.freeze()())
@@ -193,6 +189,7 @@ class TestEmittedEvents:
             "container_health_changed",
             "container_health_changed",
             "service_updated",
+            "app_deleted",
             "service_updated",
             "container_stopped",
             "container_deleted",
@@ -202,8 +199,7 @@ class TestEmittedEvents:
 
 @pytest.mark.parametrize(("level", "expected"), [(2, []), (LEVEL, ["app_created", "app_deleted"])])
 def test_apps_are_created_and_deleted_with_events(level: int, expected: list[str]) -> None:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+    feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec(name="web")))
     feed.accepted(c.DeleteApp("web"))
     assert [kind for kind in types(feed, EventPosition(0, 0)) if kind.startswith("app_")] == expected

@@ -48,9 +48,7 @@ def node(feed: Feed, number: int, level: int) -> object:
 
 
 def founded() -> Feed:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
-    return feed
+    return Feed(level=1)
 
 
 @pytest.mark.usefixtures("newer")
@@ -100,7 +98,7 @@ def test_a_node_with_a_lower_feature_level_cannot_join() -> None:
     refusal = node(feed, 2, 1)
     assert isinstance(refusal, Refusal)
     assert refusal.message == "node 'n2' knows feature level 1, the cluster is at 2: upgrade it"
-    again = feed(c.StartNode("n1", "b2", facts(1)))
+    again = feed(c.StartNode("n1", "b2", facts(1, feature_level=1)))
     assert isinstance(again, Refusal)
 
 
@@ -181,6 +179,6 @@ def test_the_first_command_may_use_the_level_that_it_sets() -> None:
     """FoundCluster sets the cluster's feature level, so no level exists before it."""
     founding = c.FoundCluster(replace(CLUSTER, network=Network(service_range="10.9.0.0/16")), ADMIN)
     assert features.compute_level(founding) == 1
-    feed = Feed()
+    feed = Feed(StateMachine())
     feed.accepted(founding, c.CreateService(name="web"))
     assert feed.state.services["web"].virtual_ip.startswith("10.9.")

@@ -4,10 +4,8 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.dependency import Dependency
 from consensus.model.mounts import VolumeMount
 from consensus.queries.namespaces import NAMED_TABLES
@@ -18,15 +16,14 @@ from consensus.store import lookups
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.tables import find_namespace, list_keys
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
 from tests.support.row_visits import grow
 
 
 def found():
     feed = Feed()
-    feed.accepted(c.FoundCluster(cluster=replace(CLUSTER, feature_level=LEVEL), admin=ADMIN))
-    feed.add_nodes(2, feature_level=LEVEL)
+    feed.add_nodes(2)
     return feed
 
 

@@ -15,6 +15,7 @@ from consensus import commands as c
 from consensus.apply import _APPLY, apply_command, apply_function
 from consensus.apply.draft import Draft
 from consensus.log.entry import MAX_ENTRY_BYTES, CommandId, Entry, encode
+from consensus.log.features import LEVEL
 from consensus.model.config_file import ConfigFile
 from consensus.model.origin import Origin
 from consensus.model.versions import MAX_BYTES
@@ -54,7 +55,18 @@ def test_every_command_has_an_apply_function() -> None:
 @given(seeds, st.integers(1, 120))
 @settings(max_examples=150, deadline=None)
 def test_indexes_always_equal_those_rebuilt_from_the_tables(seed: int, steps: int) -> None:
-    rng, feed = random.Random(seed), Feed()
+    check_random_commands(Feed(), seed, steps)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("level", range(1, LEVEL))
+def test_the_invariants_hold_at_older_feature_levels(level: int) -> None:
+    for seed in range(5):
+        check_random_commands(Feed(level=level), seed, 300)
+
+
+def check_random_commands(feed: Feed, seed: int, steps: int) -> None:
+    rng = random.Random(seed)
     for _ in range(steps):
         before = feed.state
         command = random_command(rng, before)
@@ -142,7 +154,7 @@ def test_a_repeated_command_id_is_applied_once_with_the_same_outcome(repeats: in
     assert isinstance(outcome, Deployed)
     state, position = feed.state, feed.fsm.events.newest
     for _ in range(repeats):
-        assert feed.fsm.apply(feed.fsm.index + 1, feed.entries[0]) == outcome
+        assert feed.fsm.apply(feed.fsm.index + 1, feed.entries[1]) == outcome
     assert feed.state is state
     assert feed.fsm.events.newest == position
 
@@ -153,7 +165,7 @@ def test_a_repeated_command_gets_its_refusal_again() -> None:
     refusal = feed(c.ScaleApp("web", 3))
     assert isinstance(refusal, Refusal)
     feed.accepted(c.DeployApp(spec("web", 1)))
-    assert feed.fsm.apply(feed.fsm.index + 1, feed.entries[0]) == refusal
+    assert feed.fsm.apply(feed.fsm.index + 1, feed.entries[1]) == refusal
     assert feed.state.apps["web"].spec.replicas == 1
 
 

@@ -12,9 +12,7 @@ import random
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from consensus.commands import FoundCluster
 from consensus.log.entry import decode
 from consensus.log.features import compute_level
 from consensus.raft import offline
@@ -22,7 +20,7 @@ from consensus.replica import snapshot
 from consensus.store.tables import TABLES
 from hivemind.recovery.offline import replay, replay_entries
 from tests import stored
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
 from tests.consensus.replay import replay_in_process, replayed
 from tests.support.released import ROOT
@@ -62,8 +60,7 @@ def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path)
 @pytest.mark.parametrize("seed", range(2))
 def test_a_release_gets_the_same_from_random_commands(released_consensus: Path, released_level: int, seed: int) -> None:
     """While a cluster is upgraded, nodes of both versions apply the same entries."""
-    rng, feed = random.Random(seed), Feed()
-    feed.accepted(FoundCluster(replace(CLUSTER, feature_level=released_level), ADMIN))
+    rng, feed = random.Random(seed), Feed(level=released_level)
     for _ in range(3000):
         if compute_level(command := random_command(rng, feed.state)) <= released_level:
             feed(command)

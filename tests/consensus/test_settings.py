@@ -15,7 +15,7 @@ from consensus.model.setting import Setting, kinds, section_of
 from consensus.outcomes import Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 
 
 def test_every_setting_has_a_description_and_a_valid_default() -> None:
@@ -40,8 +40,6 @@ def test_a_setting_applies_until_it_is_unset_and_survives_a_snapshot() -> None:
     ("key", "value", "code", "message"),
     [
         ("scheduler.nope", 1, RefusalCode.NOT_FOUND, "scheduler.nope"),
-        # Nodes of level 2 refuse it, too, so it must wait until all are upgraded.
-        ("images.prune", False, RefusalCode.NOT_FOUND, "images.prune"),
         ("scheduler.cpu_overcommit_ratio", 0, RefusalCode.INVALID, "expected a number from 0.1 to 100, got 0"),
         ("scheduler.cpu_overcommit_ratio", "1.5", RefusalCode.INVALID, "got '1.5'"),
         ("scheduler.strategy", "Tetris", RefusalCode.INVALID, "BestFit"),
@@ -57,6 +55,15 @@ def test_an_invalid_setting_is_refused_and_changes_nothing(
     assert isinstance(outcome, Refusal)
     assert outcome.code is code
     assert message in outcome.message
+    assert not feed.state.settings
+
+
+def test_a_setting_is_unknown_until_all_nodes_support_it() -> None:
+    feed = Feed(level=2)
+    outcome = feed(c.SetSetting("images.prune", False))
+    assert isinstance(outcome, Refusal)
+    assert outcome.code is RefusalCode.NOT_FOUND
+    assert "images.prune" in outcome.message
     assert not feed.state.settings
 
 
@@ -81,7 +88,7 @@ def test_settings_of_domains_name_what_is_expected(field: str, value: str | int)
 
 def test_domains_have_two_ports() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN), c.AddNode("n1", facts(feature_level=3)), c.RaiseFeatureLevel(3))
+    feed.accepted(c.AddNode("n1", facts()))
     feed.accepted(c.SetSetting("domains.https_port", 8443))
     assert isinstance(feed(c.SetSetting("domains.http_port", 8443)), Refusal)
     feed.accepted(c.SetSetting("domains.http_port", 443))

@@ -14,7 +14,6 @@ import pytest
 import trio
 from playwright.sync_api import WebSocketRoute, expect
 
-from consensus.log.features import LEVEL
 from runtime.addresses.services import AddressStatus
 from tests.api.conftest import Client, World
 from tests.dashboard.conftest import MARKUP
@@ -27,7 +26,7 @@ ADDRESS = "2001:db8::50"
 async def record_answers() -> dict[str, Any]:
     """Return the data of the answers by request, in a cluster whose second node cannot hold the address."""
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     await world.add_node("node-2")
     world.addresses.statuses["node-2"] = {ADDRESS: AddressStatus(interface="lan7", problem=MARKUP)}
     world.addresses.silent = {"node-2"}

@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
@@ -38,7 +37,7 @@ from runtime.network.route_table import RouteTable
 from runtime.proxy.plan import TargetTable
 from runtime.volumes import host_paths
 from tests.consensus import random_commands
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 
 APPS = ("web", "api", "db", "shop/web")
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
@@ -94,8 +93,7 @@ def make_history(seed):
     """Return states, each with the apps that were written since the previous one, and the Unix time."""
     rng, feed, touched, history = random.Random(seed), Feed(), set(), []
     feed.fsm.on_touch(touched.update)
-    feed.accepted(c.FoundCluster(cluster=replace(CLUSTER, feature_level=LEVEL), admin=ADMIN))
-    feed.add_nodes(2, feature_level=LEVEL, engine="docker")
+    feed.add_nodes(2, engine="docker")
     own = {"created_by": "u1", "updated_by": "u1", "created_at_s": 1.0, "updated_at_s": 1.0}
     feed.accepted(c.CreateSecret(Secret(name="password", **own), SEALED))
     backups = []

@@ -14,7 +14,6 @@ from contextlib import AbstractContextManager, contextmanager
 import pytest
 from msgspec.structs import replace
 
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.store.state import State
 from hivemind.orchestrator.dry_run import dry_run
@@ -73,7 +72,7 @@ def cpu_used_s() -> Iterator[Callable[[], float]]:
 
 async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractContextManager]) -> float:
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     admin, noun = Client(world, await world.login()), field.partition(".")[0]
     assert (await admin.send("POST", "/security/secrets/create", {"name": "s", "value": "x"}))[0] == 201
     assert (await admin.send("POST", "/config-files", {"name": "c", "content": "x"}))[0] == 201

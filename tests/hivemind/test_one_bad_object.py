@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import force_setattr, replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.deployment import Change
@@ -27,7 +26,7 @@ from runtime.network.nft.isolation import Members, Network
 from runtime.network.nft.ruleset import IPV4
 from runtime.network.route_table import RouteTable
 from runtime.proxy.plan import TargetTable
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
+from tests.consensus.making import Feed, facts, running, spec
 from tests.support.contained import Poison, record_failures
 
 WALL_S = 3600.0
@@ -38,9 +37,8 @@ IDENTITY = ("name", "namespace")
 def make_cluster():
     """Return a state in which a good and a bad object of each kind have work for the leader."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
     for number in (1, 2):
-        about = replace(facts(number, feature_level=LEVEL, engine="docker"), overlay=OverlayMode.VXLAN)
+        about = replace(facts(number, engine="docker"), overlay=OverlayMode.VXLAN)
         feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", boot_id="b", facts=about))
     for number, name in enumerate(("bad", "good"), 1):
         ports, routes = [Port(container_port=80, host_port=8000 + number)], [HttpRoute(domain=f"{name}.example.com")]

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from consensus.commands import AddNode, StartNode
+from consensus.log.features import LEVEL
 from consensus.model.node import NodeFacts
 from runtime import labels
 from runtime.engine.docker.engine import DockerEngine
@@ -25,7 +26,7 @@ from tests.runtime.place import Place
 from tests.support.engine_api import EngineApi
 from tests.support.images import BUSYBOX_IMAGE, busybox_archive
 
-_FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2)
+_FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2, feature_level=LEVEL)
 
 
 @pytest.fixture(params=["process", pytest.param("docker", marks=pytest.mark.docker)])
@@ -56,3 +57,9 @@ async def place(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
         with suppress(VolumeNotFound):
             await place.engine.remove_volume(volume.name, force=True)
     await place.engine.aclose()
+
+
+@pytest.fixture
+def level() -> int:
+    """The cluster's feature level. Compatibility tests override it with `parametrize`."""
+    return LEVEL

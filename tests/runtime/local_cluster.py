@@ -15,26 +15,27 @@ from consensus.commands import (
     StartNode,
 )
 from consensus.log.errors import Unavailable
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeFacts
 from consensus.model.task import Task, TaskState
 from consensus.outcomes import Deployed, Refusal
 from consensus.replica.proposer import Committed, LocalProposer
-from consensus.replica.state_machine import StateMachine
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
+from tests.consensus.making import founded_machine
 from tests.runtime.fake_engine import FakeEngine
 
 NODE = "n1"
 CLUSTER = "cluster-1"
-FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2, architecture="x86_64")
+FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2, architecture="x86_64", feature_level=LEVEL)
 
 
 class LocalCluster:
     """`proposed` are all commands of the agent. While `unavailable` is set, its proposals fail."""
 
-    def __init__(self, session: str = "local") -> None:
-        self.fsm = StateMachine()
+    def __init__(self, session: str = "local", *, level: int = LEVEL) -> None:
+        self.fsm = founded_machine(level, id=CLUSTER)
         self.proposed: list[AnyCommand] = []
         self.unavailable = False
         self._proposer = LocalProposer(self.fsm, now_s=trio.current_time, session=session)

@@ -19,6 +19,7 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
+from consensus.log.features import LEVEL, MEASURED_STATES, VOLUME_COPIES
 from consensus.model.app_spec import AppSpec
 from consensus.model.copy_record import legacy_name
 from consensus.model.health_check import HealthCheck
@@ -52,8 +53,8 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 
 
 @pytest.fixture
-async def cluster() -> LocalCluster:
-    cluster = LocalCluster()
+async def cluster(level: int) -> LocalCluster:
+    cluster = LocalCluster(level=level)
     await cluster.add_node()
     return cluster
 
@@ -387,16 +388,18 @@ async def test_health_follows_the_probes_and_only_changes_are_reported(
         assert all(isinstance(command, ReportTasks) for command in cluster.proposed)
 
 
+@pytest.mark.parametrize("level", [VOLUME_COPIES - 1, LEVEL])
 async def test_volumes_are_made_on_first_use_and_removed_with_their_name(
-    cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
+    cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, level: int
 ) -> None:
-    name = legacy_name(CLUSTER, NODE, "data")
     await engine.create_volume("of-somebody-else", labels={labels.VOLUME: "data"})
     async with running(cluster.agent(engine)):
         await cluster.deploy(
             AppSpec(name="db", image="i", volumes=[VolumeMount(name="data", mount_path="/data", read_only=False)])
         )
         await trio.sleep(1)
+        (name,) = engine.volumes.keys() - {"of-somebody-else"}
+        assert (name == legacy_name(CLUSTER, NODE, "data")) == (level < VOLUME_COPIES)
         assert engine.volumes[name].labels[labels.VOLUME] == "data"
         await cluster.do(DeleteVolume(name="data", force=True))
         await trio.sleep(1)
@@ -404,3 +407,13 @@ async def test_volumes_are_made_on_first_use_and_removed_with_their_name(
         await cluster.do(DeleteApp(name="db"))
         await trio.sleep(40)
         assert list(engine.volumes) == ["of-somebody-else"]
+
+
+@pytest.mark.parametrize(("level", "health"), [(MEASURED_STATES - 1, Health.HEALTHY), (LEVEL, Health.NONE)])
+async def test_a_container_without_a_check_has_a_health_that_all_nodes_know(
+    cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, health: Health
+) -> None:
+    async with running(cluster.agent(engine)):
+        task_ids = await cluster.deploy(WEB)
+        await trio.sleep(1)
+        assert {cluster.task(task_id).health for task_id in task_ids} == {health}

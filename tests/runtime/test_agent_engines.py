@@ -10,6 +10,7 @@ import random
 import trio
 
 from consensus.commands import DeleteApp
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.mounts import VolumeMount
@@ -21,7 +22,7 @@ from tests.runtime.peer_net import PeerNet
 from tests.runtime.place import Place, all_serving, running, spec_of_web
 
 SERVER = 'mkdir -p /tmp/w; cd /tmp/w; hostname > index.html; exec busybox httpd -f -p "${PORT:-8000}"'
-FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2)
+FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2, feature_level=LEVEL)
 
 
 async def test_the_life_of_an_app(place: Place) -> None:

@@ -25,7 +25,6 @@ from trio.testing import wait_all_tasks_blocked
 
 from api import catch_up
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion, tagged
 from consensus.model.image import digest_in, pinned, repository
 from consensus.model.task import TaskState
@@ -153,7 +152,7 @@ class Node:
     async def run(self, engine):
         world, fsm, logins = self.world, self.world.fsm, Logins()
         world.volumes.held = defaultdict(bytes)
-        await world.found(feature_level=LEVEL)
+        await world.found()
         self.engine, self.users = engine, {"default": Client(world, await world.login())}
         await self.do("default", "/roles", {"name": "nothing", "permissions": []})
         for name, namespaces in (("shop", ["shop"]), ("blog", NAMESPACES)):

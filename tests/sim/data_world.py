@@ -109,9 +109,8 @@ class DataEngine(FakeEngine):
 
 
 class DataNode(Machinery):
-    def __init__(self, world: DataWorld, number: int, level: int) -> None:
+    def __init__(self, world: DataWorld, number: int) -> None:
         super().__init__(world, number)
-        self.facts = replace(self.facts, feature_level=level)
         self.engine = DataEngine(world, self.id)
 
     def stop(self, *, power: bool) -> None:
@@ -141,12 +140,12 @@ class DataWorld(World):
     nodes: dict[str, DataNode]  # type: ignore[assignment]
 
     def __init__(self, rng: random.Random, nursery: trio.Nursery, folder: Path, *, nodes: int, level: int) -> None:
-        super().__init__(rng, nursery, nodes=0)
+        super().__init__(rng, nursery, nodes=0, level=level)
         self.folder = folder
         self.proposer = self._proposer
         self.starts: list[Start] = []
         self.conflicts: list[str] = []
-        self.nodes = {f"n{i}": DataNode(self, i, level) for i in range(nodes)}
+        self.nodes = {f"n{i}": DataNode(self, i) for i in range(nodes)}
 
     def stored_rows(self) -> set[str]:
         """The rows on the disks of all nodes."""

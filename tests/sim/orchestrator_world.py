@@ -12,13 +12,13 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, TaskReport
+from consensus.log.features import LEVEL
 from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter, sentence
 from consensus.outcomes import AnyOutcome
 from consensus.queries.writers import find_contested_volume
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import StateMachine
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps
 from hivemind.orchestrator.loop import Orchestrator
@@ -26,7 +26,7 @@ from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.engine.base import CpuTime
 from runtime.peers.errors import PeerUnreachable
-from tests.consensus.making import facts
+from tests.consensus.making import facts, founded_machine
 from tests.sim.cpu_load import CpuLoad
 
 WALL_START_S = 1_700_000_000.0
@@ -107,7 +107,7 @@ class Machinery:
     def __init__(self, world: World, number: int) -> None:
         self.world = world
         self.id = f"n{number}"
-        self.facts = facts(number)
+        self.facts = facts(number, feature_level=world.fsm.state.feature_level)
         self.boots = 0
         self.containers: dict[str, TaskStatus] = {}
         self.writes: dict[str, frozenset[str]] = {}
@@ -293,10 +293,10 @@ class Machinery:
 class World:
     """The simulated cluster. `open` starts it in `nursery`."""
 
-    def __init__(self, rng: random.Random, nursery: trio.Nursery, *, nodes: int) -> None:
+    def __init__(self, rng: random.Random, nursery: trio.Nursery, *, nodes: int, level: int = LEVEL) -> None:
         self.rng = rng
         self.nursery = nursery
-        self.fsm = StateMachine()
+        self.fsm = founded_machine(level)
         self.gossip = Gossip()
         self.raft = Leadership()
         self.commands: list[AnyCommand] = []

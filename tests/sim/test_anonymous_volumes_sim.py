@@ -31,7 +31,6 @@ from consensus.outcomes import Recorded, Refusal
 from consensus.queries.drain import measure_drain_progress
 from hivemind.orchestrator.rescheduling import GRACE_S
 from runtime.volumes import engine_copy
-from tests.consensus.making import ADMIN, CLUSTER
 from tests.sim.data_world import DATA, DataWorld
 from tests.support.jumping_clock import clock_without_threads
 
@@ -67,7 +66,6 @@ async def running(folder: Path, *specs: AppSpec, seed: int = 0, level: int = LEV
     print(f"seed {seed}")
     async with trio.open_nursery() as nursery:
         world = DataWorld(random.Random(seed), nursery, folder, nodes=4, level=level)
-        await accept(world, c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
         await world.open()
         # The simulated leader is never lost, and cannot hand over its leadership when it is drained.
         await accept(world, c.LabelNode("n0", labels={}, taints=[Taint(key="leader", effect="NoSchedule")]))

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType, OfferedTypes
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node_pool import NodePool
@@ -25,7 +24,7 @@ from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import Order
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.keeper import NodePools
-from tests.consensus.making import ADMIN, CLUSTER, spec
+from tests.consensus.making import spec
 from tests.sim.orchestrator_world import Machinery, World
 
 TYPE = InstanceType(name="small", cpu_cores=4, memory_bytes=8 << 30, hourly_price=0.1, currency="EUR")
@@ -99,7 +98,7 @@ class Cloud:
         row = next((each for each in machines if each.operation == instance.operation), None)
         if row is None or row.joining is None or instance.id not in self.instances_by_id:
             return
-        node = modern(Machinery(self.world, number))
+        node = Machinery(self.world, number)
         if not isinstance(await self.world.propose(c.UseJoinToken(row.joining.token_id, node.id)), Refusal):
             self.world.nodes[node.id] = node
             await self.world.propose(c.AddNode(node.id, node.facts))
@@ -125,16 +124,8 @@ class Cloud:
         return True
 
 
-def modern(node: Machinery) -> Machinery:
-    node.facts = replace(node.facts, feature_level=LEVEL)
-    return node
-
-
 async def begin(world: World, pool: NodePool) -> Cloud:
     cloud = Cloud(world)
-    await world.propose(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    for node in world.nodes.values():
-        modern(node)
     await world.open()
     await world.propose(c.CreateCloudProvider(CloudProvider(name="cloud", provider_type="aws", region="r")))
     await world.propose(c.CreateNodePool(pool))

@@ -25,6 +25,7 @@ from consensus.commands import (
     SetSetting,
     SuspendJob,
 )
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
@@ -102,10 +103,19 @@ async def _change(world: World, number: int) -> None:
 async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:
+    await _converge_after_faults(seed, LEVEL)
+
+
+@pytest.mark.parametrize("level", range(1, LEVEL))
+async def test_the_state_converges_at_older_feature_levels(level: int, autojump_clock: trio.testing.MockClock) -> None:
+    await _converge_after_faults(seed=level, level=level)
+
+
+async def _converge_after_faults(seed: int, level: int) -> None:
     print(f"seed {seed}")
     rng = random.Random(seed)
     async with trio.open_nursery() as nursery:
-        world = World(rng, nursery, nodes=NODES)
+        world = World(rng, nursery, nodes=NODES, level=level)
         overfull: list[str] = []
         world.fsm.on_answer(lambda *_: overfull.extend(world.overfull()))
         await world.open()

@@ -20,6 +20,7 @@ from consensus.commands import (
     ScaleApp,
     SetMaintenance,
 )
+from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.strategy import (
     ABTesting,
@@ -85,10 +86,19 @@ async def _ended(world: World, deployment_id: str, timeout_s: float = 1500.0) ->
 
 @pytest.mark.parametrize("seed", [*range(40), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(40, 80))])
 async def test_every_deployment_ends_despite_random_faults(seed: int, autojump_clock: trio.testing.MockClock) -> None:
+    await _deploy_under_faults(seed, LEVEL)
+
+
+@pytest.mark.parametrize("level", range(1, LEVEL))
+async def test_deployments_end_at_older_feature_levels(level: int, autojump_clock: trio.testing.MockClock) -> None:
+    await _deploy_under_faults(seed=level, level=level)
+
+
+async def _deploy_under_faults(seed: int, level: int) -> None:
     print(f"seed {seed}")
     rng = random.Random(seed)
     async with trio.open_nursery() as nursery:
-        world = World(rng, nursery, nodes=6)
+        world = World(rng, nursery, nodes=6, level=level)
         await world.open()
         strategy = rng.choice(STRATEGIES)()
         least = strategy.least_replicas if isinstance(strategy, ABTesting) else 1

@@ -12,11 +12,10 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.hook import Hook, Hooks
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
-from tests.consensus.making import ADMIN, CLUSTER, spec
+from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
 
 
@@ -72,9 +71,6 @@ async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
     rng = random.Random(seed)
     async with trio.open_nursery() as nursery:
         world = World(rng, nursery, nodes=5)
-        for node in world.nodes.values():
-            node.facts = replace(node.facts, feature_level=LEVEL)
-        await world.propose(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         await world.open()
         await world.propose(c.DeployApp(spec("web", rng.randint(1, 6))))
         await world.settle()

@@ -12,17 +12,15 @@ from typing import Any
 import pytest
 import trio
 import trio.testing
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
-from tests.consensus.making import ADMIN, CLUSTER, spec
+from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
 from tests.sim.test_many_rollouts_sim import BAD
 from tests.sim.trouble import KINDS, Trouble
@@ -127,9 +125,6 @@ async def test_a_volume_never_has_two_writers(seed: int, autojump_clock: trio.te
     async with trio.open_nursery() as nursery:
         world = World(random.Random(seed), nursery, nodes=5)
         world.bad_images.update(BAD)
-        await world.propose(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        for node in world.nodes.values():
-            node.facts = replace(node.facts, feature_level=LEVEL)
         await world.open()
         writers = Writers(world)
         nursery.start_soon(writers.watch)

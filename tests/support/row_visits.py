@@ -27,7 +27,6 @@ from typing import Any
 import msgspec
 
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.config_file import ConfigFile
 from consensus.model.job import JobSpec
@@ -147,7 +146,7 @@ def list_growth(
         if nodes:
             node = nodes[number % len(nodes)]
         elif replicas and (not node or number % 10 == 0):
-            node, about = f"filler-{number}", facts(1000 + number, feature_level=LEVEL, engine="docker")
+            node, about = f"filler-{number}", facts(1000 + number, engine="docker")
             yield commands.AddNode(node, about)
             yield commands.StartNode(node, boot_id=node, facts=about)
         yield commands.Batch(list(_list_rows(number, replicas)))

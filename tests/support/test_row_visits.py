@@ -3,14 +3,11 @@
 from collections.abc import Callable
 
 import pytest
-from msgspec.structs import replace
 
-from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.app import App
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 from tests.support.row_visits import count_visits, find_growth, grow
 
 States = tuple[State, State]
@@ -20,7 +17,6 @@ Work = Callable[[Map[str, App]], object]
 @pytest.fixture(scope="module")
 def states() -> States:
     feed = Feed()
-    feed.accepted(commands.FoundCluster(cluster=replace(CLUSTER, feature_level=LEVEL), admin=ADMIN))
     grow(feed.fsm, range(4))
     small = feed.state
     grow(feed.fsm, range(4, 40))

@@ -13,10 +13,11 @@ from api.http.errors import AuthenticationFailed
 from consensus.model.user import Role, User
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
+from tests.consensus.making import CLUSTER
 
 KEY = bytes(range(32))
 USER = User(id="u", username="u", password_hash="", role=Role.VIEWER, created_at_s=0.0)
-STATE = State(users=Map({"u": USER}))
+STATE = State(cluster=CLUSTER, users=Map({"u": USER}))
 
 
 def token(key: bytes = KEY) -> str:

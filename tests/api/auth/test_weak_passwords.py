@@ -13,7 +13,6 @@ from structlog.testing import capture_logs
 from api.auth.weak_passwords import find_weakness
 from api.catalog import all_routes
 from consensus import commands
-from consensus.log.features import LEVEL
 from hivemind.lifecycle import obtain
 from hivemind.lifecycle.errors import StartupError
 from tests.api.conftest import Client, World
@@ -50,7 +49,7 @@ def test_generated_passwords_are_accepted(random: Any) -> None:
 
 async def test_every_route_that_sets_a_password_refuses_a_weak_one() -> None:
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     admin = Client(world, await world.login())
     await admin.send("POST", "/tenants", {"name": "red"})
     requests = {

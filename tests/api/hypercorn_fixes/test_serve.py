@@ -452,7 +452,7 @@ async def test_empty_binary_websocket_messages_are_accepted(world: Any) -> None:
             for _ in range(50):
                 await stream.send_all(b"\x82\x80\x00\x00\x00\x00")
             await world.deploy(replicas=1, running=False)
-            assert b"service_updated" in await reader.until(b'"id"')
+            assert b"app_created" in await reader.until(b'"id"')
             server.shutdown.set()
             rest = await reader.to_end()
             assert b"\x03\xe9the server shuts down" in rest

@@ -8,13 +8,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.address import FloatingAddress, parse_address
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventPosition
 from consensus.queries.addresses import list_candidates
 from consensus.queries.node_addresses import is_of_node
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 
 AWS = CloudProvider(name="aws", provider_type="aws", region="eu-west-1")
 
@@ -22,9 +21,9 @@ AWS = CloudProvider(name="aws", provider_type="aws", region="eu-west-1")
 @pytest.fixture
 def feed():
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN), c.CreateCloudProvider(AWS))
+    feed.accepted(c.CreateCloudProvider(AWS))
     feed.accepted(c.CreateCloudProvider(replace(AWS, name="gcp", provider_type="gcp")))
-    feed.add_nodes(2, feature_level=LEVEL, edge="yes")
+    feed.add_nodes(2, edge="yes")
     return feed
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from consensus import commands as c
 from consensus.apply.slots import free_slots, surplus, usefulness, wanted_by_slot
+from consensus.log.features import BOUND_CREDENTIALS, LEVEL
 from consensus.model.alert import Alert, Severity
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Change
@@ -20,6 +21,7 @@ from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
 from consensus.outcomes import Deployed, Refusal, RefusalCode, Scaled
+from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
 
 
@@ -37,7 +39,7 @@ def placed(feed: Feed, app: str = "web", node_id: str = "n1") -> list[Task]:
 
 class TestCluster:
     def test_a_cluster_is_created_only_once(self) -> None:
-        feed = Feed()
+        feed = Feed(StateMachine())
         refused(feed(c.RotateJoinSecret("h", b"s")), "not founded")
         feed.accepted(c.FoundCluster(CLUSTER, ADMIN), c.RotateJoinSecret("h", b"s"))
         refused(feed(c.FoundCluster(CLUSTER, ADMIN)), "cluster c1")
@@ -287,7 +289,6 @@ class TestVolumesUsersAlerts:
 
     def test_the_last_admin_cannot_be_deleted_or_demoted(self) -> None:
         feed = Feed()
-        feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
         refused(feed(c.UpdateUser("u1", role=Role.VIEWER)), "last admin")
         refused(feed(c.DeleteUser("u1")), "last admin")
         other = User(id="u2", username="bob", password_hash="h", role=Role.ADMIN, created_at_s=1)
@@ -295,10 +296,10 @@ class TestVolumesUsersAlerts:
         refused(feed(c.CreateUser(User(id="u3", username="bob", password_hash="h", created_at_s=1))), "'bob'")
         assert feed.state.users["u1"].credentials_version == 2
 
-    def test_deleting_a_user_deletes_its_api_keys(self) -> None:
-        feed = Feed()
+    @pytest.mark.parametrize("level", [BOUND_CREDENTIALS - 1, LEVEL])
+    def test_deleting_a_user_deletes_its_api_keys(self, level: int) -> None:
+        feed = Feed(level=level)
         feed.accepted(
-            c.FoundCluster(CLUSTER, ADMIN),
             c.CreateUser(User(id="u2", username="bob", password_hash="h", created_at_s=1)),
             c.CreateApiKey(
                 ApiKey(id="k", name="ci", secret_hash="s", role=Role.VIEWER, created_by="u2", created_at_s=1)

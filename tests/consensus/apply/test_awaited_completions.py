@@ -9,7 +9,7 @@ from consensus.model.dependency import Dependency
 from consensus.queries.endings import must_complete
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 
 def deploy_web(condition):
@@ -18,7 +18,7 @@ def deploy_web(condition):
 
 def test_only_the_dependents_of_an_app_decide_whether_it_must_complete():
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN), c.AddNode("n1", facts(feature_level=4)), c.RaiseFeatureLevel(4))
+    feed.accepted(c.AddNode("n1", facts()))
     feed.accepted(c.DeployApp(spec("migrate")), c.DeployApp(spec("other")))
     steps = [
         (deploy_web("healthy"), False),

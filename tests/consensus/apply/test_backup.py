@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import LEVEL
 from consensus.model.alert import AlertKind
 from consensus.model.backup import BackupSchedule, BackupSpec, DirectoryTarget, Retention, S3Target
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 
 
 def spec(name: str = "nightly", **more: Any) -> BackupSpec:
@@ -21,8 +21,8 @@ def spec(name: str = "nightly", **more: Any) -> BackupSpec:
     return BackupSpec(name=name, **given)
 
 
-def feed_with(*specs: BackupSpec, node_id: str | None = "n1") -> Feed:
-    feed = Feed()
+def feed_with(*specs: BackupSpec, node_id: str | None = "n1", level: int = LEVEL) -> Feed:
+    feed = Feed(level=level)
     feed.add_nodes(2)
     feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0, node_id=node_id)))
     for each in specs or (spec(),):
@@ -87,10 +87,11 @@ def test_a_failed_backup_raises_an_alert_until_the_next_success() -> None:
     assert kinds(feed) == [*started, "backup_completed", "alert_resolved"]
 
 
-@pytest.mark.parametrize(("level", "topic"), [(2, (None, "")), (3, (AlertKind.BACKUP_FAILED, "nightly"))])
+@pytest.mark.parametrize(
+    ("level", "topic"), [(2, (None, "")), *((level, (AlertKind.BACKUP_FAILED, "nightly")) for level in (3, LEVEL))]
+)
 def test_the_alert_has_a_kind_since_feature_level_3(level: int, topic: tuple[AlertKind | None, str]) -> None:
-    feed = feed_with()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+    feed = feed_with(level=level)
     feed.accepted(c.TriggerBackup("nightly"))
     feed.accepted(c.EndBackup("nightly", 1, error="no room"))
     alert = feed.state.alerts["backup-failed.nightly"]
@@ -126,7 +127,7 @@ def test_deleting_a_volume_deletes_its_schedules_and_their_alerts() -> None:
 
 def test_unknown_names_are_refused() -> None:
     feed = feed_with()
-    assert "exists already" in refused(feed, c.CreateBackupSchedule(spec()))
+    assert "already exists" in refused(feed, c.CreateBackupSchedule(spec()))
     assert "there is no volume 'x'" in refused(feed, c.UpdateBackupSchedule(spec(volume="x")))
     feed.accepted(c.CreateVolume(Volume(name="m", type="ephemeral", created_at_s=1.0)))
     assert "expected a local one" in refused(feed, c.CreateBackupSchedule(spec("other", volume="m")))

@@ -5,12 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import CloudMachine, Joining, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.join_token import JoinToken
 from consensus.outcomes import Refusal
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 
 PROVIDER = CloudProvider(name="aws", provider_type="aws", region="eu-west-1")
 TOKEN = JoinToken(id="t1", secret_hash="", created_by="admin", created_at_s=0.0, uses=1)
@@ -25,7 +24,7 @@ MACHINE = CloudMachine(
 
 def feed() -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN), c.CreateCloudProvider(PROVIDER))
+    feed.accepted(c.CreateCloudProvider(PROVIDER))
     return feed
 
 
@@ -35,7 +34,7 @@ def test_a_machine_is_linked_to_the_node_that_joins_with_its_token() -> None:
     cluster.accepted(
         c.ReportCloudMachine(name="m1", operation="op1", phase=MachinePhase.CREATED, instance_id="i-1", zone="a")
     )
-    cluster.accepted(c.UseJoinToken("t1", "n9"), c.AddNode(node_id="n9", facts=facts(feature_level=LEVEL)))
+    cluster.accepted(c.UseJoinToken("t1", "n9"), c.AddNode(node_id="n9", facts=facts()))
     assert cluster.state.cloud_machines["m1"].node_id == "n9"
     assert cluster.state.nodes["n9"].labels == {"hivemind.machine": "m1", "topology.zone": "a", "disk": "ssd"}
 

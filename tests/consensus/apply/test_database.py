@@ -10,7 +10,6 @@ from consensus.apply.database import confirm_stream, open_stream
 from consensus.apply.draft import Draft
 from consensus.commands.volume_group import GroupPlan
 from consensus.log.entry import CommandId
-from consensus.log.features import LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.copy_record import CopyName, copy_id, unique_name
 from consensus.model.database import Database, DataFacts, ServerImage, guess_major
@@ -24,7 +23,7 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_confirmer, find_present_data, find_stream
 from consensus.queries.volume_groups import find_group
 from consensus.store.indexes import rebuild_indexes
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import database_command, random_command
 
 OLD_PATH, NEW_PATH = "/var/lib/postgresql/data", "/var/lib/postgresql"
@@ -36,8 +35,7 @@ class Site(Feed):
 
     def __init__(self, nodes=3):
         super().__init__()
-        self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        for name in self.add_nodes(nodes, feature_level=LEVEL):
+        for name in self.add_nodes(nodes):
             self.accepted(c.ReportPool(StoragePoolReport(node_id=name, kind="file")))
 
     @property

@@ -18,7 +18,7 @@ from consensus.model.event import EventType
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate, Strategy, Variant
 from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Done, Recorded, Refusal, RefusalCode
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 
 
 def recorded(outcome: Any) -> str:
@@ -146,8 +146,8 @@ def test_a_whole_deployment_and_its_rollback_with_events_and_history() -> None:
 
 @pytest.mark.parametrize(("level", "accepted"), [(2, False), (LEVEL, True)])
 def test_a_rollback_that_has_begun_does_not_begin_again(level: int, accepted: bool) -> None:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN), c.DeployApp(spec("web")))
+    feed = Feed(level=level)
+    feed.accepted(c.DeployApp(spec("web")))
     deployment_id = begin(feed, RollingUpdate())
     move(feed, deployment_id, Move.FAIL)
     failed = of(feed, deployment_id)
@@ -196,8 +196,8 @@ def test_blue_green_starts_a_standby_set_and_switches_in_one_log_entry() -> None
 
 def blue_green(level: int = LEVEL) -> tuple[Feed, App]:
     """An app whose old replicas stand by for 10 s, and the app before its deployment."""
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN), c.DeployApp(spec("web", 4)))
+    feed = Feed(level=level)
+    feed.accepted(c.DeployApp(spec("web", 4)))
     before = feed.state.apps["web"]
     move(feed, begin(feed, BlueGreen(keep_old="10s")), Move.PROMOTE, Move.COMPLETE)
     return feed, before
@@ -224,8 +224,7 @@ def test_a_return_to_the_replicas_on_standby_needs_no_new_ones() -> None:
 
 def test_replicas_on_standby_that_fail_are_replaced_and_others_forgiven() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(1, feature_level=LEVEL)
+    feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec("web", 3)))
     fine, restarted, broken = (task.id for task in feed.tasks())
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1") for task in feed.tasks()]))

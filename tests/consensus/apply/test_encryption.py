@@ -10,7 +10,7 @@ from consensus.model.network import Capability, Encryption, OverlayMode, Overlay
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 
 _ON, _OFF = c.EncryptOverlay(Encryption.WIREGUARD), c.EncryptOverlay(Encryption.OFF)
 _STRICT = NetworkPolicy(name="sealed", encryption_required=True)
@@ -20,7 +20,6 @@ _CAN, _CANNOT = Capability("wireguard", True, "the kernel's"), Capability("wireg
 def _feed(*second: Capability, key: str = "key") -> Feed:
     """Two ready nodes; the second one reports the capabilities `second`."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     for number, own_key, capabilities in ((1, "key", (_CAN,)), (2, key, second)):
         part = replace(facts(number), overlay=OverlayMode.VXLAN, overlay_key=own_key)
         feed.accepted(c.AddNode(f"n{number}", part), c.StartNode(f"n{number}", "b1", part))
@@ -55,7 +54,7 @@ def test_policies_can_require_encryption_once_it_is_on_and_then_it_cannot_be_tur
     ("feed", "reason"),
     [
         (_feed(_CANNOT), "node 'n2' cannot encrypt: missing: wg"),
-        (_feed(), "node 'n2' cannot encrypt: it has not told what its machine has; upgrade it"),
+        (_feed(), "node 'n2' cannot encrypt: it has not reported its capabilities; upgrade it"),
         (_feed(_CAN, key=""), "node 'n2' cannot encrypt: it has no key; upgrade it"),
     ],
 )
@@ -68,6 +67,6 @@ def test_lost_nodes_are_ignored_but_starting_nodes_must_report_first() -> None:
     feed = _feed(_CANNOT)
     part = replace(facts(2), overlay=OverlayMode.VXLAN, overlay_key="key")
     feed.accepted(c.StartNode("n2", "b2", part))
-    assert _refusal(feed, _ON).endswith("its daemon is starting and has not told what its machine has; try again")
+    assert _refusal(feed, _ON).endswith("its daemon is starting and has not reported its capabilities; try again")
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.READY, status=NodeStatus.LOST), _ON)
     assert _encryption(feed) is Encryption.WIREGUARD

@@ -14,7 +14,7 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Refusal
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 DOMAIN = "shop.example"
 SEALED = SealedValue(sealed=b"value", data_key=DataKey(id="k", key_sealed=b"key", created_at_s=1.0))
@@ -22,7 +22,7 @@ SEALED = SealedValue(sealed=b"value", data_key=DataKey(id="k", key_sealed=b"key"
 
 def cluster() -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN), c.AddNode("n1", facts(feature_level=3)), c.RaiseFeatureLevel(3))
+    feed.accepted(c.AddNode("n1", facts()))
     return feed
 
 

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.hook import Hook, Hooks
 from consensus.model.image import ImageFound
@@ -16,7 +15,7 @@ from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
 from consensus.queries.image_updates import list_watched
 from consensus.store.state import State
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import CLUSTER, Feed, spec
 
 OLD, NEW, OTHER = (f"sha256:{digit * 64}" for digit in "123")
 WEB = spec(image_digest=OLD, image_updates=ImageUpdates(mode="auto"))
@@ -24,7 +23,7 @@ WEB = spec(image_digest=OLD, image_updates=ImageUpdates(mode="auto"))
 
 def deploy(app):
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN), c.DeployApp(app))
+    feed.accepted(c.DeployApp(app))
     return feed
 
 
@@ -82,6 +81,6 @@ def test_the_row_goes_with_its_app():
     ],
 )
 def test_who_may_push_to_the_cluster_gains_no_access_to_nodes(fields, is_watched, monkeypatch):
-    assert list_watched(State(), replace(WEB, **fields)) == [("busybox", OLD)]
+    assert list_watched(State(cluster=CLUSTER), replace(WEB, **fields)) == [("busybox", OLD)]
     monkeypatch.setattr(State, "find_held_image", lambda *_: ImageFound(NEW, []))
-    assert bool(list_watched(State(), replace(WEB, **fields))) == is_watched
+    assert bool(list_watched(State(cluster=CLUSTER), replace(WEB, **fields))) == is_watched

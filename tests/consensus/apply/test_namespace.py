@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.entry import CommandId, Entry, encode
-from consensus.log.features import compute_level
+from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE, compute_level
 from consensus.model.deployment import Change
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Refusal, RefusalCode
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 
 IN_A = Reach("apps:update", ("a",))
 
 
-def founded() -> Feed:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=2), ADMIN))
+def key(feed: Feed, reference: str) -> str:
+    return reference if feed.state.feature_level >= NAMES_PER_NAMESPACE else reference.partition("/")[2]
+
+
+@pytest.fixture(params=[NAMES_PER_NAMESPACE - 1, LEVEL])
+def feed(request: pytest.FixtureRequest) -> Feed:
+    feed = Feed(level=request.param)
     feed.accepted(c.DeployApp(replace(spec("web", 1), namespace="a")))
     feed.accepted(c.DeployApp(replace(spec("shop", 1), namespace="b")))
     return feed
@@ -39,46 +44,44 @@ def refusal(outcome: AnyOutcome) -> str:
     return outcome.message
 
 
-def test_deployments_and_services_are_in_the_namespace_of_their_app() -> None:
-    feed = founded()
-    feed.accepted(c.CreateDeployment("web", Change(image="y")))
+def test_deployments_and_services_are_in_the_namespace_of_their_app(feed: Feed) -> None:
+    feed.accepted(c.CreateDeployment(key(feed, "a/web"), Change(image="y")))
     (deployment,) = feed.state.deployments.values()
-    feed.accepted(c.DeleteApp("web"))
+    feed.accepted(c.DeleteApp(key(feed, "a/web")))
     assert deployment.namespace == feed.state.deployments[deployment.id].namespace == "a"
-    assert feed.state.services["shop"].namespace == "b"
+    assert feed.state.services[key(feed, "b/shop")].namespace == "b"
 
 
-def test_a_command_outside_the_users_namespaces_is_refused() -> None:
-    feed = founded()
+def test_a_command_outside_the_users_namespaces_is_refused(feed: Feed) -> None:
     before = feed.state.apps
-    assert refusal(by_user(feed, c.ScaleApp("shop", 2), IN_A)) == "this needs permission apps:update in namespace/b"
+    assert (
+        refusal(by_user(feed, c.ScaleApp(key(feed, "b/shop"), 2), IN_A))
+        == "this needs permission apps:update in namespace/b"
+    )
     assert refusal(by_user(feed, c.RotateTokenKey(b"k", 0.0), IN_A)) == "this needs permission apps:update everywhere"
     assert feed.state.apps is before
-    assert not isinstance(by_user(feed, c.ScaleApp("web", 2), IN_A), Refusal)
-    assert not isinstance(by_user(feed, c.ScaleApp("shop", 2)), Refusal)
+    assert not isinstance(by_user(feed, c.ScaleApp(key(feed, "a/web"), 2), IN_A), Refusal)
+    assert not isinstance(by_user(feed, c.ScaleApp(key(feed, "b/shop"), 2)), Refusal)
 
 
-def test_the_permission_for_each_command_of_a_batch_is_checked() -> None:
-    feed = founded()
-    both = c.Batch([c.ScaleApp("web", 2), c.ScaleApp("shop", 2)])
+def test_the_permission_for_each_command_of_a_batch_is_checked(feed: Feed) -> None:
+    both = c.Batch([c.ScaleApp(key(feed, "a/web"), 2), c.ScaleApp(key(feed, "b/shop"), 2)])
     assert refusal(by_user(feed, both, IN_A, IN_A)) == "this needs permission apps:update in namespace/b"
-    assert feed.state.apps["web"].spec.replicas == 1
+    assert feed.state.apps[key(feed, "a/web")].spec.replicas == 1
     assert not isinstance(by_user(feed, both, IN_A, None), Refusal)
 
 
-def test_moving_an_app_to_another_namespace_is_refused() -> None:
-    feed = founded()
-    moved = c.CreateDeployment("web", Change(spec=replace(spec("web", 1), namespace="b")), execute=True)
+def test_moving_an_app_to_another_namespace_is_refused(feed: Feed) -> None:
+    moved = c.CreateDeployment(key(feed, "a/web"), Change(spec=replace(spec("web", 1), namespace="b")), execute=True)
     assert "namespace/b" in refusal(by_user(feed, moved, IN_A))
     outcome = by_user(feed, moved)
     assert isinstance(outcome, Refusal)
     assert outcome.code is RefusalCode.CONFLICT
 
 
-def test_cloning_a_volume_needs_a_permission_for_its_namespace() -> None:
-    feed = founded()
+def test_cloning_a_volume_needs_a_permission_for_its_namespace(feed: Feed) -> None:
     feed.accepted(c.CreateVolume(Volume(name="data", namespace="b", created_at_s=1.0)))
-    copy = Volume(name="copy", namespace="a", cloned_from="data", created_at_s=1.0)
+    copy = Volume(name="copy", namespace="a", cloned_from=key(feed, "b/data"), created_at_s=1.0)
     assert "namespace/b" in refusal(by_user(feed, c.CreateVolume(copy), Reach("volumes:create", ("a",))))
 
 

@@ -19,13 +19,7 @@ from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.model.volume import Volume
 from consensus.outcomes import Deployed, Recorded, Refusal
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
-
-
-def founded(level: int = LEVEL) -> Feed:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
-    return feed
+from tests.consensus.making import Feed, spec
 
 
 def app(name: str, namespace: str = "default", **fields: object) -> AppSpec:
@@ -39,7 +33,7 @@ def refused(feed: Feed, command: c.AnyCommand) -> str:
 
 
 def test_each_namespace_has_its_own_names() -> None:
-    feed = founded()
+    feed = Feed()
     for namespace in ("default", "shop", "dev"):
         feed.accepted(c.DeployApp(app("db", namespace, volumes=[VolumeMount("data", "/data")])))
         feed.accepted(c.CreateVolume(Volume(name="logs", namespace=namespace, created_at_s=1.0)))
@@ -58,7 +52,7 @@ def test_each_namespace_has_its_own_names() -> None:
 
 
 def test_rows_stored_before_the_upgrade_keep_their_keys_and_references() -> None:
-    feed = founded(level=2)
+    feed = Feed(level=2)
     feed.accepted(c.DeployApp(app("web", "shop", volumes=[VolumeMount("data", "/data")])))
     assert "exists already" in refused(feed, c.DeployApp(app("web")))
     assert "is not in namespace" in refused(feed, c.DeployApp(app("x", volumes=[VolumeMount("data", "/data")])))
@@ -83,7 +77,7 @@ def test_names_with_a_namespace_need_the_newest_feature_level() -> None:
 
 
 def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
-    feed = founded()
+    feed = Feed()
     feed.accepted(c.DeployApp(app("db")))
     feed.accepted(c.DeployApp(app("cache", "shop")))
     feed.accepted(c.DeployApp(app("queue", "dev")))
@@ -106,7 +100,7 @@ def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
 
 
 def test_an_update_keeps_the_key_and_the_references_of_an_app() -> None:
-    feed = founded()
+    feed = Feed()
     feed.accepted(c.DeployApp(app("web", "shop", volumes=[VolumeMount("data", "/data")])))
     change = Change(spec=app("web", "shop", image="new", volumes=[VolumeMount("data", "/data")]))
     assert isinstance(feed.accepted(c.CreateDeployment(app="shop/web", change=change, execute=True)), Recorded)
@@ -115,7 +109,7 @@ def test_an_update_keeps_the_key_and_the_references_of_an_app() -> None:
 
 
 def test_apps_cannot_use_volumes_or_services_of_another_namespace() -> None:
-    feed = founded()
+    feed = Feed()
     feed.accepted(c.DeployApp(app("db", "dev", volumes=[VolumeMount("data", "/data")])))
     message = refused(feed, c.DeployApp(app("web", "shop", volumes=[VolumeMount("dev/data", "/data")])))
     assert message == "volumes[0].name: expected a name in namespace 'shop', got 'dev/data'"
@@ -125,7 +119,7 @@ def test_apps_cannot_use_volumes_or_services_of_another_namespace() -> None:
 
 
 def test_names_are_unique_across_apps_and_jobs_of_a_namespace() -> None:
-    feed = founded()
+    feed = Feed()
     feed.accepted(c.DeployApp(app("web", "shop")))
     assert "an app is called" in refused(feed, c.CreateJob(JobSpec(name="web", image="x", namespace="shop")))
     feed.accepted(c.CreateJob(JobSpec(name="web", image="x")))
@@ -133,7 +127,7 @@ def test_names_are_unique_across_apps_and_jobs_of_a_namespace() -> None:
 
 
 def test_a_backup_schedule_is_in_the_namespace_of_its_volume() -> None:
-    feed = founded()
+    feed = Feed()
     for namespace in ("default", "shop"):
         feed.accepted(c.CreateVolume(Volume(name="data", namespace=namespace, created_at_s=1.0)))
     for volume in ("data", "shop/data"):
@@ -148,7 +142,7 @@ def test_a_backup_schedule_is_in_the_namespace_of_its_volume() -> None:
 
 @pytest.mark.parametrize("visible", [True, False])
 def test_a_port_conflict_names_the_other_app_only_if_the_user_may_see_it(visible: bool) -> None:
-    feed = founded()
+    feed = Feed()
     ports = [Port(container_port=80, host_port=8080)]
     feed.accepted(c.DeployApp(app("web", "shop", ports=ports)))
     reach = Reach("apps:create", ("default", "shop") if visible else ("default",))
@@ -162,6 +156,6 @@ def test_a_port_conflict_names_the_other_app_only_if_the_user_may_see_it(visible
 
 
 def test_the_outcome_of_a_deploy_has_the_full_keys() -> None:
-    outcome = founded().accepted(c.DeployApp(app("web", "shop")))
+    outcome = Feed().accepted(c.DeployApp(app("web", "shop")))
     assert isinstance(outcome, Deployed)
     assert (outcome.name, outcome.service) == ("shop/web", "shop/web")

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+from msgspec.structs import replace
+
 from consensus import commands as c
+from consensus.log.features import LEVEL, WHOLE_DEPLOYS
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change, Move
 from consensus.model.service import ServicePort
@@ -12,10 +16,10 @@ from tests.consensus.apply.test_deployment import begin, move
 from tests.consensus.making import Feed, spec
 
 
-def _from_8080_to_8081() -> tuple[Feed, str]:
-    feed = Feed()
+def _from_8080_to_8081(level: int = LEVEL, image: str = "new") -> tuple[Feed, str]:
+    feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec("web", 2, ports=[Port(80, 8080)])))
-    change = {"image": None, "spec": spec("web", 2, ports=[Port(80, 8081)])}
+    change = {"image": None, "spec": replace(spec("web", 2, ports=[Port(80, 8081)]), image=image)}
     return feed, begin(feed, RollingUpdate(), **change)
 
 
@@ -30,9 +34,10 @@ def _refused(feed: Feed, port: int) -> None:
         assert outcome.message == f"host_port {port}/tcp is published by app 'web' already"
 
 
-def test_no_other_app_can_publish_the_old_or_the_new_port_during_a_deployment() -> None:
+@pytest.mark.parametrize(("level", "image"), [(LEVEL, "new"), (WHOLE_DEPLOYS - 1, "busybox")])
+def test_no_other_app_can_publish_the_old_or_the_new_port_during_a_deployment(level: int, image: str) -> None:
     """Otherwise the deployment would fail at its end, or its rollback would publish one port for two apps."""
-    feed, deployment_id = _from_8080_to_8081()
+    feed, deployment_id = _from_8080_to_8081(level, image)
     _refused(feed, 8081)
     move(feed, deployment_id, Move.PROMOTE)
     _refused(feed, 8080)

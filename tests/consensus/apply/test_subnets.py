@@ -12,17 +12,18 @@ from consensus.apply.subnets import EXHAUSTED, EXHAUSTED6
 from consensus.log.features import LEVEL
 from consensus.model.network import DEFAULT_RANGE, Network, OverlayMode, OverlayReport, OverlayStatus
 from consensus.outcomes import Refusal
+from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
 
 _TINY = replace(CLUSTER, network=Network(ranges=("10.244.0.0/23",)))
 
 
 def _part(number: int) -> c.AddNode:
-    return c.AddNode(f"n{number}", replace(facts(number, feature_level=LEVEL), overlay=OverlayMode.VXLAN))
+    return c.AddNode(f"n{number}", replace(facts(number), overlay=OverlayMode.VXLAN))
 
 
 def _founded(cluster: object = CLUSTER) -> Feed:
-    feed = Feed()
+    feed = Feed(StateMachine())
     feed.accepted(c.FoundCluster(cluster, ADMIN))  # type: ignore[arg-type]
     return feed
 
@@ -42,7 +43,7 @@ def test_a_node_of_the_overlay_keeps_its_subnet_across_restarts() -> None:
     assert _subnets(feed)["n2"] == "10.244.2.0/24"
 
 
-@pytest.mark.parametrize("level", [2, 3])
+@pytest.mark.parametrize("level", [2, 3, LEVEL])
 def test_removing_a_node_frees_its_subnet_for_a_node_without_one(level: int) -> None:
     feed = _founded(replace(_TINY, feature_level=level))
     feed.accepted(_part(1), _part(2))
@@ -51,7 +52,7 @@ def test_removing_a_node_frees_its_subnet_for_a_node_without_one(level: int) -> 
     assert _subnets(feed)["n3"] is None
     alert = feed.state.alerts[EXHAUSTED]
     assert "n3 got no subnet" in alert.message
-    assert alert.kind == (EXHAUSTED if level == 3 else None)
+    assert alert.kind == (EXHAUSTED if level >= 3 else None)
     feed.accepted(c.RemoveNode("n1"))
     assert _subnets(feed) == {"n2": "10.244.1.0/24", "n3": "10.244.0.0/24"}
     assert not feed.state.alerts

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import BOUND_CREDENTIALS, LEVEL
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
@@ -24,7 +25,7 @@ from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
 from consensus.store.tenancy import use_by_namespace, use_of_tenant
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import ADMIN, Feed, facts, spec
 from tests.consensus.random_commands import random_command
 
 _ORIGIN = Origin(user_id="u1", address="127.0.0.1", action="POST /deploy")
@@ -35,11 +36,10 @@ def tenant(**more: Any) -> Tenant:
     return Tenant(**fields, created_at_s=1.0, updated_at_s=1.0)
 
 
-def cluster(**more: Any) -> Feed:
+def cluster(level: int = LEVEL, **more: Any) -> Feed:
     """A cluster with the tenant `red`, whose namespace is `shop`. All commands are those of a user."""
-    feed = Feed(origin=_ORIGIN)
-    for command in (c.FoundCluster(CLUSTER, ADMIN), c.AddNode("n1", facts(feature_level=3)), c.RaiseFeatureLevel(3)):
-        assert not isinstance(feed(command), Refusal)
+    feed = Feed(level=level, origin=_ORIGIN)
+    feed.accepted(c.AddNode("n1", facts()))
     assert feed(c.CreateTenant(tenant(**more))) == Done()
     return feed
 
@@ -157,8 +157,9 @@ def test_a_namespace_that_is_named_twice_counts_once() -> None:
     assert feed(c.DeleteTenant("red")) == Done()
 
 
-def test_accounts_for_a_tenant_end_with_it_unless_they_have_other_uses() -> None:
-    feed = cluster()
+@pytest.mark.parametrize("level", [BOUND_CREDENTIALS - 1, LEVEL])
+def test_accounts_for_a_tenant_end_with_it_unless_they_have_other_uses(level: int) -> None:
+    feed = cluster(level)
     for name in ("joe", "sue"):
         user = replace(ADMIN, id=name, username=name, role="", tenant="red")
         feed.accepted(c.Batch(commands=[c.CreateUser(user=user), c.SetMember("red", name, "viewer")]))
@@ -211,7 +212,7 @@ def test_unreadable_sizes_are_named(quotas: Quotas, field: str) -> None:
 
 def isolated(level: str) -> Feed:
     feed = cluster()
-    about = replace(facts(feature_level=3), overlay=OverlayMode.VXLAN)
+    about = replace(facts(), overlay=OverlayMode.VXLAN)
     feed(c.StartNode("n1", "b1", about))
     assert feed(c.UpdateTenant("red", isolation_level=level)) == Done()
     return feed

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.copy_record import CopyName, unique_name
 from consensus.model.dependency import Dependency
@@ -26,7 +25,7 @@ from consensus.outcomes import Refusal
 from consensus.queries.mirror_quota import count_tenant_use
 from consensus.queries.update_snapshots import get_snapshot_limit, list_awaited_snapshots, list_update_snapshots
 from hivemind.cloud.pools.spare import volumes_on
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import ADMIN, Feed, spec
 
 KEEP = "volumes.update_snapshots"
 
@@ -36,8 +35,7 @@ class Site(Feed):
 
     def __init__(self, keep=2):
         super().__init__()
-        self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.add_nodes(2, feature_level=LEVEL)
+        self.add_nodes(2)
         self.accepted(c.ReportPool(StoragePoolReport(node_id="n1", kind="file")), c.SetSetting(KEEP, keep))
         for name in ("data", "docs", "plain"):
             self.create(name, pooled=name != "plain")

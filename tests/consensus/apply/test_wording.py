@@ -3,13 +3,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 import consensus.apply
 from consensus import commands as c
 from consensus.apply.wording import RELEASED, REWORDED_SINCE
 from consensus.outcomes import Refusal
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 
 
 @pytest.mark.parametrize(
@@ -21,8 +20,8 @@ from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
 )
 def test_nodes_of_the_release_see_its_words(level: int, message: str) -> None:
     """All nodes include the text of a refusal in their fingerprint."""
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN), c.DeployApp(spec()))
+    feed = Feed(level=level)
+    feed.accepted(c.DeployApp(spec()))
     refusal = feed(c.DeployApp(spec()))
     assert isinstance(refusal, Refusal)
     assert refusal.message == message

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.encoding.timestamp import format_utc
 from consensus.log.errors import Unavailable
-from consensus.log.features import LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, HeartbeatTarget, Silence, WebhookTarget
 from consensus.outcomes import Refusal
@@ -22,7 +21,7 @@ from consensus.replica.proposer import Committed
 from hivemind.alerting.notice import Notice
 from hivemind.alerting.notifier import AlertNotifier, Pace
 from hivemind.exports.delivery import TargetAway
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 from tests.sim.orchestrator_world import Leadership
 
 BEGIN_S = 5000.0
@@ -51,7 +50,6 @@ class World:
 
     def __init__(self) -> None:
         self.feed = Feed()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         self.sent: list[tuple[str, list[str], list[str]]] = []
         self.lasting: list[list[str]] = []
         self.away: set[str] = set()

@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.alert import Severity
 from consensus.model.app_spec import Port
 from consensus.model.certificate import AcmeAccount, Certificate, IssuedCertificate, Source
@@ -20,7 +19,7 @@ from consensus.model.secret import DataKey
 from consensus.outcomes import Refusal
 from hivemind.certificates.agenda import agenda, source_of
 from hivemind.certificates.public_names import is_public
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.hivemind.certificates.simulated_ca import STAGING, make_chain
 
 DAY_S = 86_400.0
@@ -40,8 +39,7 @@ def issued(domain: str = "a.dev", *, since: float = 0, days: float = 90) -> Issu
 @pytest.fixture
 def feed() -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(1, feature_level=LEVEL)
+    feed.add_nodes(1)
     return feed
 
 
@@ -113,8 +111,7 @@ def test_only_new_values_that_orders_depend_on_end_a_pause(feed: Feed, command: 
 
 
 def test_during_an_upgrade_a_setting_changes_no_certificate_and_still_ends_its_pause() -> None:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=3), ADMIN))
+    feed = Feed(level=3)
     feed.add_nodes(1, feature_level=3)
     deploy(feed, "a.dev")
     feed.accepted(*agenda(feed.state, NOW_S).commands)

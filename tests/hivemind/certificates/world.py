@@ -6,11 +6,9 @@ import random
 from collections.abc import Callable
 
 import trio
-from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import HttpRoute
@@ -22,7 +20,7 @@ from hivemind.certificates.pace import Pace
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.peer.ca import ClusterCA
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.sim.orchestrator_world import Leadership
 from tests.support.pebble import Pebble
 
@@ -36,8 +34,7 @@ class World:
     def __init__(self) -> None:
         self.member_key = bytes(32)
         self.feed, self.stored, self._begun = Feed(), dict[str, str](), trio.current_time()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(1, feature_level=LEVEL)
+        self.feed.add_nodes(1)
         self.keys = DataKeys(lambda: self.feed.state, MemberKeys(lambda: [self.member_key]), self.clock)
         self.leadership = Leadership()
         self.sources = Sources(

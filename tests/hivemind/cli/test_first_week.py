@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from api.formats.apply.wanted import convert_or_note
 from consensus.commands import Placement, PlaceTasks
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
@@ -112,7 +113,7 @@ async def test_lists_do_not_fill_up_with_finished_containers_of_jobs(world, hive
     assert "dump.1." not in (await hivemind("volume", "ls")).stdout
 
 
-@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("level", [3, LEVEL])
 @pytest.mark.parametrize("end", [TaskState.RUNNING, TaskState.FAILED, TaskState.COMPLETED])
 async def test_only_unfinished_runs_hold_a_volume(world, hivemind, end, level):
     await hivemind("volume", "create", "dumps", "--node", "node-1")
@@ -123,7 +124,7 @@ async def test_only_unfinished_runs_hold_a_volume(world, hivemind, end, level):
     await world.report(task_id, TaskStatus(state=end, final=end.terminal))
     state = world.fsm.state
     state = replace(state, cluster=replace(state.cluster, feature_level=level))
-    is_free = end is TaskState.COMPLETED and level == 4
+    is_free = end is TaskState.COMPLETED and level == LEVEL
     assert bool(list_blocking_users(state, state.volumes["dumps"], "node-9")) is not is_free
     if end is TaskState.FAILED:
         await world.add_node("node-9")

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import LEVEL
 from hivemind.terminal.remarks import Exit
 from tests.api.conftest import Client, World
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, push
@@ -20,7 +19,7 @@ DEPLOY = ("stack", "deploy", "shop", "-d")
 @pytest.fixture
 async def world() -> World:
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     return made
 
 

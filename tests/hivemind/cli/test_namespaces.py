@@ -16,7 +16,6 @@ import trio
 from click.testing import CliRunner, Result
 
 from consensus.commands import EndVerification
-from consensus.log.features import LEVEL
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
@@ -105,7 +104,7 @@ Hivemind = Callable[..., Any]
 @pytest.fixture
 async def world() -> World:
     made = World()
-    await made.found(feature_level=LEVEL)
+    await made.found()
     return made
 
 

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from api.interfaces.cloud_instance import CloudAway, CloudError, CloudRefusal, Instance
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
-from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineSpec, MachineStage
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion
@@ -28,7 +27,7 @@ from consensus.replica.proposer import Committed
 from hivemind.cloud.driver import BrokenMachine, Order
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.spare import data_on
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import CLUSTER, Feed, facts, spec
 from tests.sim.orchestrator_world import Leadership
 
 BEGIN_S = 5000.0
@@ -44,8 +43,7 @@ class World:
 
     def __init__(self, late_s: float = 0.0) -> None:
         self.feed = Feed()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(2, feature_level=LEVEL)
+        self.feed.add_nodes(2)
         self.feed.accepted(c.CreateCloudProvider(CloudProvider(name="cloud", provider_type="aws", region="r")))
         self.late_s = late_s
         self.answers: list[tuple[CloudError, bool]] = []
@@ -149,7 +147,7 @@ async def test_a_machine_is_created_and_joins(autojump_clock: trio.testing.MockC
     joining = world.fsm().joining
     assert joining is not None
     world.feed.accepted(c.UseJoinToken(joining.token_id, "n9"))
-    world.feed.accepted(c.AddNode(node_id="n9", facts=facts(9, feature_level=LEVEL)))
+    world.feed.accepted(c.AddNode(node_id="n9", facts=facts(9)))
     await world.lead(2 * JOIN_WITHIN_S)
     assert world.fsm().node_id == "n9"
     assert not world.deleted
@@ -314,8 +312,8 @@ async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: t
     assert joining is not None
     world.feed.accepted(
         c.UseJoinToken(joining.token_id, "n9"),
-        c.AddNode(node_id="n9", facts=facts(9, feature_level=LEVEL)),
-        c.StartNode("n9", boot_id="n9-1", facts=facts(9, feature_level=LEVEL)),
+        c.AddNode(node_id="n9", facts=facts(9)),
+        c.StartNode("n9", boot_id="n9-1", facts=facts(9)),
         c.DeployApp(spec=spec("web")),
     )
     (task,) = world.feed.tasks()
@@ -350,8 +348,8 @@ async def _joined(world: World) -> None:
     assert joining is not None
     world.feed.accepted(
         c.UseJoinToken(joining.token_id, "n9"),
-        c.AddNode(node_id="n9", facts=facts(9, feature_level=LEVEL)),
-        c.StartNode("n9", boot_id="n9-1", facts=facts(9, feature_level=LEVEL)),
+        c.AddNode(node_id="n9", facts=facts(9)),
+        c.StartNode("n9", boot_id="n9-1", facts=facts(9)),
     )
 
 

@@ -14,7 +14,6 @@ import yaml
 
 from api.app import create_app
 from consensus import commands
-from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.queries.machine_order import derive_token_secret, make_machine_order
@@ -92,7 +91,7 @@ def test_the_installer_refuses_what_is_no_address() -> None:
 
 async def test_a_node_stores_the_reports_of_a_machine_with_its_token() -> None:
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     await world.propose(commands.CreateCloudProvider(CloudProvider(name="c", provider_type="aws", region="r")))
     spec = MachineSpec(provider="c", instance_type="small")
     fields: dict[str, Any] = {"operation": "op1", "key": b"key", "now_s": 0.0, "scheme": "http"}

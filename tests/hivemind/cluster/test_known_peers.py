@@ -7,17 +7,20 @@ from pathlib import Path
 import trio
 
 from consensus.commands import AddNode, RemoveNode, StartNode
+from consensus.log.features import LEVEL
 from consensus.model.node import NodeFacts
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import known_peers
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.known_peers import PeerKeeper
+from tests.consensus.making import founded_machine
 from tests.support.waiting import wait_until_async
 
 
 def facts(address: str) -> NodeFacts:
-    return NodeFacts(address=address, api_port=4483, peer_port=7946, cpu_cores=1.0, memory_bytes=1, disk_bytes=1)
+    return NodeFacts(
+        address=address, api_port=4483, peer_port=7946, cpu_cores=1.0, memory_bytes=1, disk_bytes=1, feature_level=LEVEL
+    )
 
 
 async def kept(folder: Path, peers: list[tuple[str, str, int]]) -> None:
@@ -30,7 +33,7 @@ async def kept(folder: Path, peers: list[tuple[str, str, int]]) -> None:
 
 
 async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp_path: Path) -> None:
-    fsm = StateMachine()
+    fsm = founded_machine()
     proposer = LocalProposer(fsm, now_s=lambda: 1.0)
     at_start = [("n1", "192.0.2.1", 7946)]
     async with trio.open_nursery() as nursery:
@@ -44,7 +47,7 @@ async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp
         await kept(tmp_path, [("n1", "192.0.2.1", 7946)])
         nursery.cancel_scope.cancel()
     assert (tmp_path / known_peers.FILE).stat().st_mode & 0o777 == 0o600
-    book = AddressBook(StateMachine(), known_peers.load(tmp_path))
+    book = AddressBook(founded_machine(), known_peers.load(tmp_path))
     assert book.resolve("n1") == ("192.0.2.1", 7946)
     assert book.others("n2") == {"n1": ("192.0.2.1", 7946)}
 
@@ -54,5 +57,5 @@ async def test_a_missing_or_damaged_file_counts_as_empty(tmp_path: Path) -> None
     (tmp_path / known_peers.FILE).write_bytes(b"\xc1junk")
     assert known_peers.load(tmp_path) == []
     async with trio.open_nursery() as nursery:
-        await nursery.start(PeerKeeper(tmp_path / "nowhere", StateMachine(), [("n1", "192.0.2.1", 7946)]).run)
+        await nursery.start(PeerKeeper(tmp_path / "nowhere", founded_machine(), [("n1", "192.0.2.1", 7946)]).run)
         nursery.cancel_scope.cancel()

@@ -21,7 +21,6 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.log.features import LEVEL
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.node import NodeStatus
 from consensus.model.secret import Secret
@@ -97,7 +96,7 @@ async def nodes(tmp_path: Path) -> Cluster:
     await proposer.propose(founding.command)
     made = []
     for number in (1, 2):
-        about, name = facts(number, feature_level=LEVEL), f"n{number}"
+        about, name = facts(number), f"n{number}"
         await proposer.propose(AddNode(name, about))
         await proposer.propose(StartNode(name, "b", about))
         own = await found_cluster(name, admin_password="x", hash_password=hash_password, now_s=NOW_S)

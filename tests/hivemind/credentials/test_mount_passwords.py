@@ -50,7 +50,7 @@ async def test_backups_lose_the_password_and_the_engine_keeps_it(autojump_clock)
 
 async def test_a_new_volume_of_the_name_does_not_get_the_old_password():
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     await world.propose(c.CreateVolume(replace(FILMS, created_at_s=2.0)))
     assert isinstance(await world.propose(c.SealMountOptions("films", FILMS.created_at_s, b"old")), Refusal)
     assert world.fsm.state.volumes["films"].access is None

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from consensus.log.features import LEVEL
 from consensus.model.second_factor import Proof
 from consensus.replica.proposer import Committed
+from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.password_reset import PasswordReset
 from runtime.peers.errors import PeerRefusal
 from tests.consensus.making import ADMIN, CLUSTER, Feed
@@ -32,8 +32,14 @@ async def reset(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
     await service.serve("n1", {"username": ADMIN.username, "password": "new"})
 
 
+def without_the_user() -> Feed:
+    feed = Feed(StateMachine())
+    feed.accepted(c.FoundCluster(CLUSTER, replace(ADMIN, id="u0", username="founder")))
+    return feed
+
+
 async def test_a_user_that_another_node_has_just_created_is_found() -> None:
-    feed = Feed()
+    feed = without_the_user()
 
     async def catch_up() -> None:
         feed.accepted(c.CreateUser(ADMIN))
@@ -44,7 +50,6 @@ async def test_a_user_that_another_node_has_just_created_is_found() -> None:
 
 async def test_the_second_factor_goes_with_the_password() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
     feed.accepted(c.BeginSecondFactor(ADMIN.id, "f", b"sealed"))
     feed.accepted(c.ConfirmSecondFactor(ADMIN.id, Proof(factor_id="f", step=1), ()))
     await reset(feed, trio.lowlevel.checkpoint)
@@ -56,4 +61,4 @@ async def test_an_unknown_user_is_refused_even_without_a_leader() -> None:
         raise Unavailable("no leader")
 
     with pytest.raises(PeerRefusal, match="there is no user"):
-        await reset(Feed(), catch_up)
+        await reset(without_the_user(), catch_up)

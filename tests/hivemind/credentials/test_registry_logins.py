@@ -12,6 +12,7 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.credentials.registry_logins import ClusterLogins
 from runtime.engine.errors import LoginUnavailable
+from tests.consensus.making import CLUSTER
 
 IMAGE = "1234.dkr.ecr.eu-west-1.amazonaws.com/team/web:1"
 HOST = IMAGE.partition("/")[0]
@@ -73,7 +74,7 @@ async def test_a_secret_serves_its_namespace() -> None:
         _secret("shop", "shop/team", "ghcr.io/team", "bob"),
         _secret("shop", "ecr", HOST),
     ]
-    state = rebuild_indexes(State(secrets=Map({row.name: row for row in rows})))
+    state = rebuild_indexes(State(cluster=CLUSTER, secrets=Map({row.name: row for row in rows})))
     logins = ClusterLogins(lambda: state, lambda _, name, version: f"{name}:{version}\n".encode(), {HOST: "none"})
 
     async def found(image: str, namespace: str) -> tuple[str, str] | None:

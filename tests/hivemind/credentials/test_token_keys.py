@@ -7,6 +7,7 @@ import trio
 
 from api.deps import TOKEN_LIFETIME_S
 from consensus.commands import FoundCluster
+from consensus.log.features import LEVEL
 from consensus.model.cluster import Cluster
 from consensus.model.user import Role, User
 from consensus.replica.proposer import LocalProposer
@@ -49,6 +50,7 @@ async def proposer(fsm: StateMachine, clock: Clock) -> LocalProposer:
         token_key_sealed=MEMBER_KEYS.seal(b"first".ljust(32)),
         join_secret_hash="",
         join_secret_sealed=b"",
+        feature_level=LEVEL,
     )
     admin = User(id="admin", username="admin", password_hash="", role=Role.ADMIN, created_at_s=FOUNDED_S)
     await proposer.propose(FoundCluster(cluster=cluster, admin=admin))

@@ -8,16 +8,14 @@ from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.log_export import LogExport
 from hivemind.observability.logs import OWN_LINES, OwnLines
 from runtime.container_access import LogLine
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.hivemind.exports.fake_logs import FakeLogs
 from tests.hivemind.exports.target import FakeElasticsearch, elasticsearch
 from tests.support.waiting import wait_until_async
@@ -29,8 +27,7 @@ SECRETS = {"es": b"elastic:pass"}
 def feed() -> Feed:
     """A cluster with a running container of the app `web` on the node n1."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(1, feature_level=LEVEL)
+    feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec()))
     return feed
 

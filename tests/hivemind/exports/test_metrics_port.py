@@ -8,12 +8,10 @@ import httpx2
 import pytest
 import trio
 import trio.testing
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from hivemind.exports.metrics_port import MetricsPort
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 from tests.support.addresses import free_port
 from tests.support.waiting import wait_until_async
 
@@ -33,9 +31,7 @@ async def _reached(served: MetricsPort, text: str) -> None:
 
 @pytest.fixture
 def feed() -> Feed:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    return feed
+    return Feed()
 
 
 async def test_the_port_follows_the_settings(feed: Feed, nursery: trio.Nursery) -> None:

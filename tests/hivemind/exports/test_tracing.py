@@ -6,10 +6,8 @@ import random
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.observability_settings import TracingSettings
 from consensus.model.origin import Origin
 from consensus.model.task import Health, TaskState, TaskStatus
@@ -17,7 +15,7 @@ from hivemind.exports.container_spans import ContainerSpans
 from hivemind.exports.spans import Span
 from hivemind.exports.trace_export import TraceExport
 from hivemind.exports.tracer import RequestTracer
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.hivemind.exports.target import elasticsearch
 from tests.support.addresses import refusing_server
 from tests.support.waiting import wait_until_async
@@ -28,8 +26,7 @@ class Node:
 
     def __init__(self, **settings: object) -> None:
         self.feed = Feed()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(2, feature_level=LEVEL)
+        self.feed.add_nodes(2)
         self.spans: list[Span] = []
         self.settings = TracingSettings(endpoint="http://jaeger", **settings)  # type: ignore[arg-type]
         self._time = iter(range(1000, 10**6))

@@ -9,7 +9,6 @@ import pytest
 import trio
 
 from api.formats.compose.stack_variables import read_variables
-from consensus.log.features import LEVEL
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.node import stack_deploys
 from runtime.backoff import Backoff
@@ -40,7 +39,7 @@ def test_a_wrong_secret_is_named_without_its_value(secret):
 async def deploy(tmp_path, monkeypatch):
     """Returns a function that runs a shell script as the process, and returns the log."""
     world = World()
-    await world.found(feature_level=LEVEL)
+    await world.found()
     run_id, _ = await begin_run(world, Client(world, await world.login()))
     run, (pipeline,) = world.fsm.state.pipeline_runs[run_id], world.fsm.state.pipelines.values()
     logs = RunLogs(tmp_path)

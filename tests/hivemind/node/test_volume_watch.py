@@ -17,6 +17,7 @@ from runtime.engine.base import VolumeState
 from runtime.node import disks
 from runtime.node.disks import Disk
 from runtime.volumes.space import VolumeSpace
+from tests.consensus.making import CLUSTER
 from tests.support.waiting import wait_until
 
 GIB = 1 << 30
@@ -74,7 +75,10 @@ async def test_a_dead_server_and_an_unmounted_one_do_not_disturb_other_volumes(t
 
     monkeypatch.setattr(disks, "measure", measure)
     rows = [volume(name, type="hostpath", path=f"/{name}") for name in ("dead", "well")] + [volume("nfs", type="nfs")]
-    state, space = State(volumes=Map({row.name: row for row in rows})), VolumeSpace(Engine(), "c", "n1")
+    state, space = (
+        State(cluster=CLUSTER, volumes=Map({row.name: row for row in rows})),
+        VolumeSpace(Engine(), "c", "n1"),
+    )
     await space.choose(state, list(state.volumes))
     async with trio.open_nursery() as nursery:
         try:

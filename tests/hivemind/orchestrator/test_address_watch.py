@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.address import FloatingAddress
 from consensus.model.event import EventPosition
 from hivemind.observability.address_metrics import collect_address_metrics
 from hivemind.orchestrator.address_watch import LASTING_S, Observer
 from runtime.addresses.services import AddressStatus
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 
 ADDRESS = "203.0.113.50"
 HELD, FIT, UNFIT = AddressStatus(held=True), AddressStatus(), AddressStatus(problem="keepalived is not installed")
@@ -21,8 +19,7 @@ HELD, FIT, UNFIT = AddressStatus(held=True), AddressStatus(), AddressStatus(prob
 class Leader:
     def __init__(self):
         self.feed, self.observer, self.now_s = Feed(), Observer(), 0.0
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(2, feature_level=LEVEL)
+        self.feed.add_nodes(2)
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=ADDRESS)))
 
     def see(self, rounds=2, **statuses):

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.backup import BackupSpec
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
@@ -14,7 +11,7 @@ from hivemind.orchestrator.backups import BackupWatch, due_s
 from hivemind.orchestrator.rewinding import Rewinding
 from hivemind.orchestrator.verifications import VerificationWatch
 from tests.consensus.apply.test_backup import feed_with, row, spec
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 
 
 def test_missed_instants_cause_only_one_backup() -> None:
@@ -94,8 +91,7 @@ def test_a_schedule_says_that_its_volumes_node_was_removed() -> None:
 
 def feed_at_level(*specs: BackupSpec) -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(1, feature_level=LEVEL)
+    feed.add_nodes(1)
     feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0, node_id="n1")))
     feed.accepted(*map(c.CreateBackupSchedule, specs))
     return feed

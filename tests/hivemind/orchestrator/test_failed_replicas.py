@@ -17,14 +17,13 @@ from consensus.model.task import Health, Task
 from hivemind.orchestrator import replicas, rolling
 from hivemind.orchestrator.failed_replicas import READ_TIMEOUT_S, with_failed_replicas
 from runtime.container_access import LINES, TEXT_LENGTH, shortened
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 
 
 def failing(level: int) -> tuple[Feed, c.AdvanceDeployment, Task]:
     """An update whose only new replica fails, and the leader's command about it."""
-    feed = cluster(2)
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+    feed = cluster(2, level=level)
     feed.accepted(c.DeployApp(spec("web", 2)))
     serve_all(feed)
     feed.accepted(c.CreateDeployment("web", Change(image="bad"), RollingUpdate(max_surge=1), execute=True))

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import AWAITED_REPLICAS, LEVEL
 from consensus.model.alert import Alert, Severity
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
@@ -191,14 +193,14 @@ def test_the_alert_about_a_failed_rollout_stays_until_one_completes() -> None:
     assert _alerts(feed) == []
 
 
-def test_reschedule_after_delays_the_replacement_of_lost_replicas() -> None:
-    feed = cluster(2)
+@pytest.mark.parametrize("level", [AWAITED_REPLICAS - 1, LEVEL])
+def test_reschedule_after_delays_the_replacement_of_lost_replicas(level: int) -> None:
+    feed = cluster(2, level=level)
     feed.accepted(c.DeployApp(spec("web", 2, reschedule_after="30s")), c.DeployApp(spec("hasty", 2)))
     serve_all(feed)
     feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
     lost_s = feed.state.nodes["n2"].status_since_s
-    moved = [task_id for command in rescheduling.plan(feed.state, lost_s + 29.0) for task_id in command.task_ids]
-    assert {feed.state.tasks[task_id].app for task_id in moved} == {"hasty"}
-    moved = [task_id for command in rescheduling.plan(feed.state, lost_s + 30.0) for task_id in command.task_ids]
-    assert {feed.state.tasks[task_id].app for task_id in moved} == {"hasty", "web"}
-    assert rescheduling.awaits_nodes(feed.state)
+    for after_s, replaced in ((29.0, {"hasty"}), (30.0, {"hasty", "web"})):
+        assert rescheduling.awaits_nodes(feed.state)
+        feed.accepted(*rescheduling.plan(feed.state, lost_s + after_s))
+        assert {feed.state.tasks[task_id].app for task_id in feed.state.unplaced_task_ids} == replaced

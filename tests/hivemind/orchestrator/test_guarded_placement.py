@@ -19,7 +19,7 @@ from consensus.replica.restoring import restore_image
 from consensus.replica.snapshot import Image
 from hivemind.orchestrator import global_apps, placement, replicas, unisolated
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
+from tests.consensus.making import CLUSTER, Feed, facts, running, spec
 from tests.runtime.network.nft.overlay_state import policy
 
 OFF, VXLAN = OverlayMode.OFF, OverlayMode.VXLAN
@@ -27,13 +27,12 @@ GUARDS = ["internal", "policy"]
 
 
 def add_node(feed, number, overlay):
-    about = replace(facts(number, feature_level=LEVEL), overlay=overlay)
+    about = replace(facts(number), overlay=overlay)
     feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b", about))
 
 
 def cluster(*overlays, level=LEVEL):
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+    feed = Feed(level=level)
     for number, overlay in enumerate(overlays, start=1):
         add_node(feed, number, overlay)
     return feed
@@ -120,7 +119,7 @@ def test_what_ran_unguarded_in_an_older_backup_goes_on():
     deploy(feed, "internal")
     empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": History((), None)}
     backup = Image(index=feed.fsm.index, state=feed.state, **empty)
-    image = restore_image(backup, replace(CLUSTER, feature_level=LEVEL), admin=None, time_s=9.0)
+    image = restore_image(backup, CLUSTER, admin=None, time_s=9.0)
     assert image.state.cluster.unguarded.keys() == {"shop/db"}
 
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.hook import Hook, Hooks
 from consensus.model.mounts import VolumeMount
@@ -15,7 +13,7 @@ from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Recorded, Refusal
 from hivemind.orchestrator import hooks, replicas, rolling, rollout, runs
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
 HOOK = Hook(command="migrate")
@@ -174,8 +172,7 @@ def test_an_invalid_hook_is_refused_with_its_field(hook: Hook, field: str) -> No
 def test_a_hook_has_no_volume_of_a_replica() -> None:
     """Such a volume has one writer, the replica, and belongs to the app alone."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(2, feature_level=LEVEL)
+    feed.add_nodes(2)
     own = VolumeMount(name="data", mount_path="/data", per_replica=True)
     common = VolumeMount(name="common", mount_path="/common", shared=True)
     feed.accepted(c.DeployApp(spec("web", volumes=[own, common])))

@@ -8,20 +8,18 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.image import ImageFound
 from consensus.model.image_update import ImageUpdates
 from consensus.queries.image_updates import list_due_images
 from hivemind.orchestrator.image_updates import ImageWatcher
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 
 
 async def test_one_new_image_has_the_companions_looked_up_before_any_rollout() -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(1, feature_level=LEVEL)
+    feed.add_nodes(1)
     for name, image in {"app": "shop", "migrate": "shop", "blog": "blog"}.items():
         watched = replace(spec(name, 1), image=image, image_digest=OLD, image_updates=ImageUpdates(mode="auto"))
         feed.accepted(c.DeployApp(watched))

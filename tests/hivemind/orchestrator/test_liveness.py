@@ -15,7 +15,7 @@ from hivemind.orchestrator import liveness
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.observer import Evidence, Observer
-from tests.consensus.making import facts
+from tests.consensus.making import CLUSTER, facts
 
 CONFIG = OrchestratorConfig()
 ALIVE, SUSPECT, DEAD, LEFT = MemberState.ALIVE, MemberState.SUSPECT, MemberState.DEAD, MemberState.LEFT
@@ -30,7 +30,7 @@ def view(state: MemberState, *, boot_id: str = "boot1", restarting: bool = False
 
 
 def verdict(status: NodeStatus, seen: MemberView | None, **evidence: Any) -> NodeStatus | None:
-    state = State(nodes=Map({"n1": node(status)}))
+    state = State(cluster=CLUSTER, nodes=Map({"n1": node(status)}))
     commands = liveness.plan(state, {"n1": Evidence(view=seen, **evidence)}, CONFIG)
     if not commands:
         return None

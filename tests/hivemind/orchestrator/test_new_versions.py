@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec.structs import replace
-
 from consensus import commands as c
 from consensus.apply.naming import as_written
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.job import JobSpec
@@ -18,7 +15,7 @@ from consensus.model.strategy import BlueGreen
 from consensus.outcomes import Refusal, RunStarted
 from hivemind.orchestrator import replicas, rolling, rollout
 from hivemind.orchestrator.new_versions import SETTLE_S, DataWatch
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import serve_all
 
 _KEY = DataKey(id="k", key_sealed=b"k", created_at_s=1.0)
@@ -26,8 +23,7 @@ _KEY = DataKey(id="k", key_sealed=b"k", created_at_s=1.0)
 
 def founded(nodes: int = 3) -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(nodes, feature_level=LEVEL)
+    feed.add_nodes(nodes)
     return feed
 
 

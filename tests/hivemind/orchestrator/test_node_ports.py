@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change
 from consensus.model.resources import Resources
@@ -16,14 +15,13 @@ from consensus.model.side_container import SideContainer
 from consensus.model.wait import AwaitsPort
 from consensus.outcomes import Refusal
 from hivemind.orchestrator import global_apps, placement, replicas, rolling, rollout
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import SILENCE
 
 
 def cluster(nodes: int = 3, **facts: Any) -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(nodes, feature_level=LEVEL, **facts)
+    feed.add_nodes(nodes, **facts)
     return feed
 
 

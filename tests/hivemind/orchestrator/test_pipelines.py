@@ -9,6 +9,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.commit_status import CommitStatus
 from consensus.model.node import NodeStatus
+from consensus.model.ownership import Person
 from consensus.model.pipeline import (
     Pipeline,
     PipelineBuild,
@@ -38,7 +39,7 @@ def _feed(*names: str, nodes: int = 2, **tenant: Any) -> Feed:
     feed = Feed()
     if tenant:
         about = {"id": "red", "name": "Red", "owner_id": ADMIN.id, "created_at_s": 1.0, "updated_at_s": 1.0}
-        feed.accepted(c.CreateUser(ADMIN), c.CreateTenant(Tenant(**about, namespaces=["default"], **tenant)))
+        feed.accepted(c.CreateTenant(Tenant(**about, namespaces=["default"], **tenant)))
     feed.add_nodes(nodes, engine="docker")
     for name in names or ("web",):
         feed.accepted(c.CreatePipeline(Pipeline(name=name, spec=PipelineSpec(repository_url=URL))))
@@ -387,7 +388,7 @@ def test_the_first_problem_of_a_pipeline(changes: dict[str, Any], field: str | N
 def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_lost() -> None:
     feed = _feed()
     spec = PipelineSpec(repository_url=URL, stack_config=PipelineStack())
-    feed.accepted(c.CreatePipeline(Pipeline(name="shop", namespace="shop", spec=spec)))
+    feed.accepted(c.CreatePipeline(Pipeline(name="shop", namespace="shop", spec=spec, owner=Person(user_id=ADMIN.id))))
     name = next(row.name for row in feed.state.pipelines.values() if row.namespace == "shop")
     run_id, later = _trigger(feed, name), _trigger(feed, name)
     _plan(feed)

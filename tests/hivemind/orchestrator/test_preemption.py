@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import LEVEL, compute_level
 from consensus.model.wait import AwaitsRoom
 from hivemind.orchestrator import failure_alerts, placement, replicas
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 
 IDLE = NodeMetrics()
 
 
 def cluster(level: int = LEVEL) -> Feed:
     """One node, full of tasks with low priority."""
-    feed = Feed()
+    feed = Feed(level=level)
     feed.add_nodes(1, cpu=2.0)
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
     feed.accepted(c.DeployApp(spec("low", 3, cpu=1, priority_class="low-priority")))
     place(feed)
     return feed

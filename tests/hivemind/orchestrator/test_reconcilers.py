@@ -8,10 +8,9 @@ from collections.abc import Callable, Sequence
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL, compute_level
+from consensus.log.features import AWAITED_REPLICAS, LEVEL, compute_level
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus, Taint
@@ -38,7 +37,7 @@ from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.observer import Evidence
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import random_command
 
 CONFIG = OrchestratorConfig()
@@ -46,8 +45,8 @@ SILENCE = NodeMetrics()
 MASS_LOSS = Alert(id="mass-node-loss", severity=Severity.CRITICAL, resource="cluster", message="m", created_at_s=1000.0)
 
 
-def cluster(nodes: int = 3) -> Feed:
-    feed = Feed()
+def cluster(nodes: int = 3, *, level: int = LEVEL) -> Feed:
+    feed = Feed(level=level)
     feed.add_nodes(nodes)
     return feed
 
@@ -338,8 +337,9 @@ class TestReplicas:
 
 
 class TestLost:
-    def test_each_slot_of_a_lost_node_gets_a_new_task(self) -> None:
-        feed = cluster(2)
+    @pytest.mark.parametrize("level", [AWAITED_REPLICAS - 1, LEVEL])
+    def test_each_slot_of_a_lost_node_gets_a_new_task(self, level: int) -> None:
+        feed = cluster(2, level=level)
         feed.accepted(c.DeployApp(spec("web", 4)))
         serve_all(feed)
         assert rescheduling.plan(feed.state, 2000.0) == []
@@ -348,8 +348,8 @@ class TestLost:
         feed.accepted(c.SetNodeStatus("n2", NodeStatus.RESTARTING, NodeStatus.LOST))
         feed.accepted(*rescheduling.plan(feed.state, 2000.0))
         place_all(feed)
-        assert spread(feed) == {"n1": 4}
-        assert sorted(task.slot for task in feed.tasks()) == [1, 2, 3, 4]
+        assert spread(feed) == ({"n1": 4, "n2": 2} if level >= AWAITED_REPLICAS else {"n1": 4})
+        assert sorted(task.slot for task in feed.tasks() if task.node_id == "n1") == [1, 2, 3, 4]
 
     def test_tasks_that_must_not_run_twice_stay_until_their_node_is_removed(self) -> None:
         feed = cluster(2)
@@ -500,8 +500,7 @@ class TestAlerts:
 
     @pytest.mark.parametrize("level", [2, LEVEL])
     def test_the_alert_is_recognized_by_its_kind_or_by_the_id_of_older_versions(self, level: int) -> None:
-        feed = cluster(3)
-        feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+        feed = cluster(3, level=level)
         self.lose(feed, "n1", "n2")
         (command,) = self.plan(feed)
         assert compute_level(command) <= level

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec.structs import replace
-
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -15,7 +12,7 @@ from consensus.model.strategy import BlueGreen, RollingUpdate
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from hivemind.orchestrator import replicas, rescheduling, rolling, rollout
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
 from tests.hivemind.orchestrator.test_volume_writers import _work
 
@@ -24,8 +21,7 @@ MOUNT = VolumeMount("data", "/data", per_replica=True)
 
 def cluster(nodes: int = 3) -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(nodes, feature_level=LEVEL)
+    feed.add_nodes(nodes)
     return feed
 
 

@@ -7,21 +7,19 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import TENANT_LABEL
 from consensus.model.tenant import Tenant
 from hivemind.orchestrator import placement, replicas
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 from tests.hivemind.orchestrator.test_preemption import IDLE, place
 
 
 def cluster(nodes: int, level: str = "soft", **of_facts: Any) -> Feed:
     """The tenant `red` has the namespace `shop`."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
     for number in range(1, nodes + 1):
-        about = replace(facts(number, feature_level=LEVEL, **of_facts), overlay=OverlayMode.VXLAN)
+        about = replace(facts(number, **of_facts), overlay=OverlayMode.VXLAN)
         feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b", about))
     tenant = Tenant(id="red", name="Red", namespaces=["shop"], owner_id="u1", created_at_s=1.0, updated_at_s=1.0)
     feed.accepted(c.CreateTenant(replace(tenant, isolation_level=level)))

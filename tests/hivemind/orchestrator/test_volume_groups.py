@@ -4,11 +4,9 @@ import random
 from collections import Counter
 
 import pytest
-from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
-from consensus.log.features import LEVEL
 from consensus.model.copy_record import CopyName, is_pooled
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -25,7 +23,7 @@ from hivemind.orchestrator.volumes.failover import Choice, choose_copy
 from hivemind.orchestrator.volumes.groups import make_plan
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
+from tests.consensus.making import Feed, facts, running, spec
 
 
 class Cluster(Feed):
@@ -34,8 +32,7 @@ class Cluster(Feed):
     def __init__(self, nodes=3, zones=""):
         super().__init__()
         self.later_s = 0.0
-        self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        for name in self.add_nodes(nodes, feature_level=LEVEL):
+        for name in self.add_nodes(nodes):
             self.accepted(c.ReportPool(StoragePoolReport(node_id=name, kind="file")))
         for number, zone in enumerate(zones, 1):
             self.label(f"n{number}", **{"topology.zone": zone})
@@ -437,7 +434,7 @@ def make_user_command(rng, cluster):
     copy = find_live_copy(state, volume, node_id)
     names = () if copy is None else (CopyName(volume, copy.engine_name),)
     home = state.volumes[volume].node_id if volume in state.volumes else None
-    about = facts(int(node_id[1:]), feature_level=LEVEL)
+    about = facts(int(node_id[1:]))
     often = [
         c.DeployApp(spec(rng.choice("ab"), volumes=mounts, mode=rng.choice(["global", *["replicated"] * 9]))),
         c.SetVolumePolicy(VolumePolicy(volume=volume, copies=rng.choice([1, 2, 2, 3]), pooled=rng.random() < 0.5)),

@@ -12,7 +12,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
@@ -25,7 +24,7 @@ from consensus.outcomes import Refusal
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.writers import find_contested_volume, map_blockers
 from hivemind.orchestrator import global_apps, replicas, rescheduling, rolling, rollout
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
 
 NFS = {"type": "nfs", "server": "nas", "path": "/data"}
@@ -34,8 +33,7 @@ NFS = {"type": "nfs", "server": "nas", "path": "/data"}
 def deployed(replicas: int = 1, *, volume: dict[str, Any] | None = None, **more: Any) -> Feed:
     """App `pg` that writes to volume `data`, on three nodes."""
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(3, feature_level=LEVEL)
+    feed.add_nodes(3)
     if volume is not None:
         feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0, **volume)))
     mount = VolumeMount("data", "/data", shared=more.pop("shared", None))
@@ -240,7 +238,7 @@ def test_a_strategy_that_needs_two_writers_is_refused(strategy: Strategy) -> Non
 
 
 def test_a_cluster_with_older_nodes_decides_like_the_older_version() -> None:
-    feed = Feed()
+    feed = Feed(level=2)
     feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec("pg", volumes=[VolumeMount("data", "/data")])))
     feed.accepted(c.CreateDeployment("pg", Change(image="new"), BlueGreen(), execute=True))

@@ -34,8 +34,8 @@ from tests.support.poisoned_daemon import deploy_or_raise
 SECRET = "hunter2-in-a-variable"
 
 
-def logged(number: int, command: c.AnyCommand, level: int = 1) -> list[bytes]:
-    return encode(Entry(id=CommandId("test", number), time_s=100.0 + number, command=command, level=level))
+def logged(number: int, command: c.AnyCommand, needs: int = 1) -> list[bytes]:
+    return encode(Entry(id=CommandId("test", number), time_s=100.0 + number, command=command, level=needs))
 
 
 def deployed(number: int, name: str, **env: str) -> list[bytes]:

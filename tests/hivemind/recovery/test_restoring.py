@@ -10,7 +10,6 @@ import click
 import pytest
 from msgspec.structs import fields, replace
 
-from consensus import commands as c
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
@@ -26,12 +25,11 @@ from hivemind.recovery.lacks import list_lost_with_nodes
 from hivemind.recovery.offline import replay
 from hivemind.recovery.restoring import Restoration, restore
 from tests import stored
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import CLUSTER, Feed
 
 
 def test_an_interrupted_restore_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     feed = Feed()
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN))
     backup, data_dir = tmp_path / "cluster.backup", tmp_path / "data"
     write_snapshot(backup, SnapshotHeader(5, 1, ("n1",)), feed.fsm.image()())
 

@@ -16,6 +16,7 @@ from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, Swap, SwapState
 from hivemind.upgrade import plan
 from hivemind.upgrade.commands import make_install_command
+from tests.consensus.making import CLUSTER
 
 FACTS = NodeFacts(address="fd00::1", api_port=4483, peer_port=7946, architecture="arm64", version="0.0.9")
 
@@ -30,7 +31,11 @@ def program(digest: str, *, at_s: float | None = None, **fields: Any) -> Install
 def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation | None) -> plan.Survey:
     nodes = {name: Node(id=name, facts=FACTS, status=status, status_since_s=0, joined_at_s=0) for name in installations}
     return plan.Survey(
-        state=State(nodes=Map(nodes)), leader="a", voters=("a", "b", "c"), installations=installations, silent={}
+        state=State(cluster=CLUSTER, nodes=Map(nodes)),
+        leader="a",
+        voters=("a", "b", "c"),
+        installations=installations,
+        silent={},
     )
 
 

@@ -22,6 +22,7 @@ import trio
 from trio._core import _thread_cache
 
 from consensus.commands import AddNode, CreateAddress, SetMaintenance, StartNode
+from consensus.log.features import LEVEL
 from consensus.model.address import FloatingAddress
 from consensus.model.node import NodeFacts
 from runtime.addresses import kernel
@@ -222,7 +223,7 @@ class Lan:
         self.nodes.append(host)
         host.sh(f"ip route add default via {self.client.address}; ip route add default via 2001:db8::1")
         facts = NodeFacts(
-            address=advertised or host.address, api_port=1, peer_port=2, feature_level=4, labels=labels or {}
+            address=advertised or host.address, api_port=1, peer_port=2, feature_level=LEVEL, labels=labels or {}
         )
         await self.cluster.do(AddNode(node_id=host.name, facts=facts))
         await self.cluster.do(StartNode(node_id=host.name, boot_id="b", facts=facts))

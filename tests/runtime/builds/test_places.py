@@ -19,7 +19,7 @@ from tests.consensus.making import ADMIN, Feed
 def cluster(**tenant: Any) -> Feed:
     feed = Feed()
     about = {"owner_id": ADMIN.id, "namespaces": ["shop"], "created_at_s": 1.0, "updated_at_s": 1.0}
-    feed.accepted(c.CreateUser(ADMIN), c.CreateTenant(Tenant(id="red", name="Red", **about, **tenant)))
+    feed.accepted(c.CreateTenant(Tenant(id="red", name="Red", **about, **tenant)))
     feed.add_nodes(4, engine="docker")
     return feed
 

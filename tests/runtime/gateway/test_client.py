@@ -68,7 +68,7 @@ async def test_any_node_answers_for_the_container(node_id: str) -> None:
         assert (await gateway.stats(it.task)).cpu_percent == 12.5
         assert set(await it.net.channel(node_id).nodes.call("n1", CPU_TIMES, [it.task_id, "other"])) == {it.task_id}
         report = await gateway.health(it.task)
-        assert report.health is Health.HEALTHY
+        assert report.health is Health.NONE
         assert len(report.history) == 1
         assert await it.net.channel(node_id).nodes.call("n1", NODE_HISTORY, None) == VITALS
         async with gateway.logs(it.task) as lines:

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from consensus.commands import CreateJob, DeployApp, FoundCluster, PushImage, SetSetting
-from consensus.log.features import LEVEL
+from consensus.commands import CreateJob, DeployApp, PushImage, SetSetting
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.image import ImageFound
@@ -21,7 +20,6 @@ from runtime.images.cleaner import RECHECK_S, SPARED_S, ImageCleaner, missing_by
 from runtime.node.disks import Disk
 from runtime.registry.paths import name_at
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
-from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import NODE, LocalCluster
 
@@ -84,7 +82,6 @@ async def test_images_go_when_they_were_unused_for_long(bench: Bench) -> None:
     await bench.cleaner.look()
     assert bench.left == ["used", "built", "young"]
     assert (bench.cleaner.counts.removed, bench.cleaner.counts.freed_bytes) == (1, 10)
-    await bench.cluster.do(FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
     await bench.cluster.do(SetSetting("images.prune_foreign", True))
     await bench.cluster.do(SetSetting("images.max_unused_s", 0))
     await bench.cleaner.look()
@@ -185,7 +182,6 @@ async def test_needed_images_stay(bench: Bench) -> None:
 
 async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(bench: Bench) -> None:
     """Those of jobs stay. Those of apps' revisions go, because the cluster gives them again."""
-    await bench.cluster.do(FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
     for number, name in enumerate(("pinned", "plain", "revision", "old")):
         digest = f"sha256:{number:064}"
         await bench.add(name)

@@ -11,7 +11,7 @@ from consensus.log.features import LEVEL
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 STACK = {"labels": {STACK_LABEL: "default"}}
 """The fields that make an app a service of a stack."""
@@ -21,8 +21,7 @@ class NamedCluster(Feed):
     """Replicas run on n1, at 10.244.0.2 and the following addresses."""
 
     def __init__(self, level=LEVEL):
-        super().__init__()
-        self.accepted(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+        super().__init__(level=level)
         for number in (1, 2):
             about = replace(facts(number, feature_level=level), overlay=OverlayMode.VXLAN)
             self.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b1", about))

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from trio.testing import wait_all_tasks_blocked
 
 from consensus import commands as c
-from consensus.log.features import PUBLISH_MODES
 from consensus.model.address import FloatingAddress
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Change
@@ -27,7 +26,6 @@ from runtime.network.host_ports import ports_listened_on
 from runtime.network.nft.balance import kernel_can_balance
 from runtime.network.route_table import RouteTable
 from tests.consensus.making import running, spec
-from tests.hivemind.orchestrator.test_node_ports import cluster
 from tests.runtime.network.nft.overlay_state import overlay_cluster
 from tests.runtime.network.nft.test_compiler import OVERLAY
 from tests.runtime.network.test_mesh import Net, two_nodes
@@ -125,8 +123,6 @@ async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nurser
     net = Net(nursery)
     net.addresses = {"n1": "127.0.0.1"}
     await net.start()
-    of_level = replace(cluster(1).state.cluster, feature_level=PUBLISH_MODES)
-    net.fsm.state = replace(net.fsm.state, cluster=of_level)
     for address in (four, six):
         await net.cluster.do(c.CreateAddress(FloatingAddress(address=address)))
     number = free_port("127.0.0.1")

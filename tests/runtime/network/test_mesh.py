@@ -25,6 +25,7 @@ from consensus.commands import (
     TaskReport,
     UpdateService,
 )
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.node import NodeFacts
 from consensus.model.published_port import PublishedPort
@@ -65,7 +66,7 @@ class Net:
 
     async def start(self) -> None:
         for number, (node_id, address) in enumerate(self.addresses.items()):
-            facts = NodeFacts(address=address, api_port=1, peer_port=number)
+            facts = NodeFacts(address=address, api_port=1, peer_port=number, feature_level=LEVEL)
             await self.cluster.do(AddNode(node_id=node_id, facts=facts))
             await self.cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
             channel = self.peers.channel(node_id)

@@ -5,11 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from runtime.network.dns.clients import Clients
 from runtime.network.nft.compiler import Compiler
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 from tests.runtime.network.nft.overlay_state import serve
 from tests.support.row_visits import count_visits, find_growth, grow
 
@@ -17,8 +16,7 @@ from tests.support.row_visits import count_visits, find_growth, grow
 def test_a_start_visits_no_more_rows_among_ten_times_the_apps():
     feed, compiler, touched, counts = Feed(), Compiler("n1"), set(), []
     feed.fsm.on_touch(touched.update)
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    about = replace(facts(1, feature_level=LEVEL, engine="docker"), overlay=OverlayMode.VXLAN)
+    about = replace(facts(1, engine="docker"), overlay=OverlayMode.VXLAN)
     feed.accepted(c.AddNode("n1", about), c.StartNode("n1", boot_id="b", facts=about))
     for number, numbers in enumerate((range(6), range(6, 60)), 2):
         grow(feed.fsm, numbers, nodes=["n1"])

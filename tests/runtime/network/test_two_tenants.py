@@ -21,7 +21,6 @@ from msgspec.structs import replace
 
 from api import catch_up
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.task import Health, TaskState, TaskStatus
@@ -179,7 +178,7 @@ class Scene:
     async def set_up(self, shop_level, blog_level):
         world = self.world = World()
         world.volumes.held = defaultdict(bytes)
-        await world.found(feature_level=LEVEL)
+        await world.found()
         facts = replace(self.state.nodes["node-1"].facts, overlay=OverlayMode.VXLAN)
         await world.propose(c.StartNode(node_id="node-1", boot_id="b2", facts=facts))
         assert self.state.nodes["node-1"].subnet == "10.244.0.0/24"

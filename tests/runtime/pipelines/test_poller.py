@@ -9,10 +9,8 @@ from typing import Any, cast
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
@@ -20,7 +18,7 @@ from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.outcomes import Done, RunStarted
 from runtime.pipelines import poller
 from runtime.user_urls import UserUrls
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 from tests.support.contained import record_failures
 from tests.support.git_server import GitServer
 
@@ -187,8 +185,7 @@ async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Pa
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         feed = Feed()
-        feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        feed.add_nodes(1, engine="docker", feature_level=LEVEL)
+        feed.add_nodes(1, engine="docker")
         spec = PipelineSpec(repository_url=git.url, stack_config=PipelineStack(path="blog"))
         first = git.push("First", {"blog/compose.yaml": "1", "common.env": "1"})
         feed.accepted(c.CreatePipeline(Pipeline(name="blog/blog", namespace="blog", spec=spec, hook="h", newest=first)))

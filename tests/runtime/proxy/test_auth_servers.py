@@ -8,7 +8,6 @@ from consensus.commands import (
     AddNode,
     CreateNetworkPolicy,
     CreateTenant,
-    CreateUser,
     ReportTasks,
     StartNode,
     TaskReport,
@@ -50,7 +49,7 @@ async def find(url, server=None, *, app=None, before=(), address="10.244.0.3"):
     """Return the ports and the path that `shop/web` asks of the app `sso`, or else the problem."""
     cluster = LocalCluster()
     facts = replace(FACTS, overlay=OverlayMode.VXLAN)
-    for command in (AddNode(NODE, facts), StartNode(NODE, "b1", facts), CreateUser(ADMIN), *before):
+    for command in (AddNode(NODE, facts), StartNode(NODE, "b1", facts), *before):
         await cluster.do(command)
     await run(cluster, AppSpec(**{"name": "sso", "namespace": "shop", "image": "i", **(server or {})}), address)
     key = await run(cluster, guarded(url, namespace="shop", **(app or {})), "10.244.0.2")

@@ -9,6 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, RemoveTasks, ReportTasks, StartNode, TaskReport
+from consensus.log.features import LEVEL
 from consensus.model.node import NodeFacts
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.peers.nodes import Nodes
@@ -36,7 +37,7 @@ async def test_the_wait_ends_with_the_requests_or_its_bound(fields, busy_s, away
     """The requests come through n2, which stops to answer questions after `away_after_s`."""
     cluster = LocalCluster()
     for number, node_id in enumerate(("n1", "n2")):
-        facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=number)
+        facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=number, feature_level=LEVEL)
         await cluster.do(AddNode(node_id=node_id, facts=facts))
         await cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
     tasks = await cluster.deploy(replace(web(), **fields), "n1")
@@ -69,7 +70,7 @@ async def test_a_forgotten_replica_runs_while_its_nodes_proxy_uses_it(
     chosen_s, busy_s, waited_s, autojump_clock, nursery
 ):
     cluster = LocalCluster()
-    facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=1)
+    facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=1, feature_level=LEVEL)
     await cluster.do(AddNode(node_id="n1", facts=facts))
     await cluster.do(StartNode(node_id="n1", boot_id="b", facts=facts))
     start_s = trio.current_time()

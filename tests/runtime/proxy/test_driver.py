@@ -19,6 +19,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, Batch, CreateDeployment, DeleteApp, ReportTasks, StartNode, TaskReport
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import Certificate, IssuedCertificate, PemBundle
 from consensus.model.deployment import Change
@@ -85,7 +86,7 @@ class Proxies:
             port = Setting(key=key, value=getattr(self.ports, key.removeprefix("domains.")), set_at_s=0.0)
             fsm.state = replace(fsm.state, settings=fsm.state.settings.set(key, port))
         for number, (node_id, address) in enumerate(self.addresses.items()):
-            facts = NodeFacts(address=address, api_port=1, peer_port=number)
+            facts = NodeFacts(address=address, api_port=1, peer_port=number, feature_level=LEVEL)
             await self.cluster.do(AddNode(node_id=node_id, facts=facts))
             await self.cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
             server = MeshServer(node_id, self.cluster.fsm, idle_s=60.0, udp_idle_s=60.0)

@@ -15,6 +15,7 @@ from consensus.store.state import State
 from runtime.proxy import config
 from runtime.proxy.assembly import ThisNode, assemble
 from runtime.proxy.memo import Memo
+from tests.consensus.making import CLUSTER
 from tests.runtime.proxy.test_config import _HASH, target
 
 USERS = {}
@@ -54,7 +55,9 @@ def make(targets, memo, *, user="ann", tenant=None, chain="old", **domain_settin
     USERS["users"] = f"{user}:{_HASH}".encode()
     return assemble(
         NODE,
-        State(certificates=CERTIFICATES, tenant_by_namespace=Map({"default": tenant} if tenant else {})),
+        State(
+            cluster=CLUSTER, certificates=CERTIFICATES, tenant_by_namespace=Map({"default": tenant} if tenant else {})
+        ),
         targets,
         settings=DomainSettings(**domain_settings),
         opened=frozenset({80, 443, 8443}),

@@ -15,12 +15,12 @@ from consensus.commands import AddNode, SetNodeStatus, StartNode
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.node import NodeStatus
 from consensus.replica.proposer import LocalProposer
-from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.server import ContentServer
 from runtime.registry.upkeep import RegistryUpkeep
+from tests.consensus.making import founded_machine
 from tests.runtime.local_cluster import FACTS
 from tests.runtime.peer_net import PeerNet
 
@@ -94,7 +94,7 @@ class Registries:
 
     def __init__(self, folder: Path, nursery: trio.Nursery) -> None:
         self.later_s = 0.0
-        self.fsm = StateMachine()
+        self.fsm = founded_machine()
         self.proposer = LocalProposer(self.fsm, now_s=self.now_s)
         self.net = PeerNet(nursery)
         self.nodes = {name: RegistryNode(name, folder, self) for name in NAMES}

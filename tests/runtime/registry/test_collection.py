@@ -22,6 +22,7 @@ from runtime.registry.collection import (
     sources_for,
     unused,
 )
+from tests.consensus.making import CLUSTER
 
 _FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2)
 _NODES = ("a", "b", "c", "d")
@@ -38,7 +39,7 @@ def _state(statuses: dict[str, NodeStatus], versions: list[ImageVersion]) -> Sta
     node = Node(id="", facts=_FACTS, status_since_s=0.0, joined_at_s=0.0)
     nodes = {name: replace(node, id=name, status=status) for name, status in statuses.items()}
     row = ClusterImage(id="shop/web:1", namespace="shop", name="web:1", versions=versions)
-    return State(nodes=Map(nodes), cluster_images=Map({row.id: row}))
+    return State(cluster=CLUSTER, nodes=Map(nodes), cluster_images=Map({row.id: row}))
 
 
 def test_pulls_spread_over_the_holders() -> None:
@@ -105,7 +106,12 @@ def test_what_a_name_or_a_spec_uses_stays() -> None:
     rows = list(state.cluster_images.values())
     assert unused(rows, {("shop", "used"), ("other", "old")}, now_s=10_000.0) == {"shop/web:1": ["old"]}
     left = replace(rows[0], versions=versions[:3])
-    assert held_blobs(State(cluster_images=Map({left.id: left})), "a") == {"current", "fresh", "used", "base"}
+    assert held_blobs(State(cluster=CLUSTER, cluster_images=Map({left.id: left})), "a") == {
+        "current",
+        "fresh",
+        "used",
+        "base",
+    }
     assert not held_blobs(state, "b")
     assert not blobs_to_keep(state, "b")
 

@@ -12,12 +12,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
 from runtime.registry.messages import RegistryAnswer, RegistryCaller, RegistryRequest
 from runtime.registry.upkeep import RegistryUpkeep
+from tests.consensus.making import founded_machine
 from tests.runtime.peer_net import PeerNet
 from tests.support.waiting import wait_until_async
 
@@ -28,7 +28,9 @@ UPLOADS = "/v2/shop/web/blobs/uploads/"
 @pytest.fixture
 def content(tmp_path: Path) -> Content:
     unused: Any = None
-    content = Content(folder=tmp_path, fsm=StateMachine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes)
+    content = Content(
+        folder=tmp_path, fsm=founded_machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes
+    )
     content.blobs = Blobs(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.
     return content
 
@@ -79,7 +81,7 @@ async def test_the_first_blobs_of_a_slow_push_wait_for_its_manifest(
     assert (await _ask(distribution, "POST", UPLOADS, b"first", digest=digest_of(b"first"))).status == 201
     unused: Any = None
     later_s = time.time() + 20 * 3600
-    await RegistryUpkeep("n1", StateMachine(), unused, content, unused, now_s=lambda: later_s).collect()
+    await RegistryUpkeep("n1", founded_machine(), unused, content, unused, now_s=lambda: later_s).collect()
     assert content.blobs.size(digest_of(b"first")) == 5
 
 

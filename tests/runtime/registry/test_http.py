@@ -15,7 +15,6 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.replica.state_machine import StateMachine
 from runtime.registry.blobs import Blobs, digest_of
 from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
@@ -24,6 +23,7 @@ from runtime.registry.http import serve_connection
 from runtime.registry.incoming import IncomingBlob
 from runtime.registry.messages import RegistryAnswer, RegistryRequest, refusal
 from runtime.registry.reading import BlobUnavailable, LocalFile
+from tests.consensus.making import founded_machine
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_addresses
 
@@ -132,7 +132,9 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
 async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Not that of the daemon's last run, which an engine may still have: it would count as a guessed password."""
     unused: Any = None
-    content = Content(folder=tmp_path, fsm=StateMachine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes)
+    content = Content(
+        folder=tmp_path, fsm=founded_machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes
+    )
     address, asked = free_addresses(1, (PORT,))[0], list[str]()
     door = Door(Distribution(content), bind=address, port=PORT)
     await nursery.start(door.run)

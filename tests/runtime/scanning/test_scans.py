@@ -17,8 +17,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.commands import DeployApp, FoundCluster
-from consensus.log.features import LEVEL
+from consensus.commands import DeployApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import Severity
 from runtime.engine.base import ImageRef
@@ -35,7 +34,6 @@ from runtime.scanning.packages import PackageLists
 from runtime.scanning.running import RunningScans
 from runtime.scanning.trivy import MEMORY_LIMIT_KB, Trivy
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
-from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.support import java_images
 from tests.support.debian_images import ADVISORIES, FIXED, VULNERABLE, debian_archive
@@ -95,7 +93,6 @@ async def bench(data_dir: Path, docker_host: str) -> AsyncIterator[Bench]:
         if not api.has_image(name):
             api.load_image(debian_archive(name))
     made = Bench(data_dir / "trivy", docker_host)
-    await made.cluster.do(FoundCluster(cluster=replace(CLUSTER, feature_level=LEVEL), admin=ADMIN))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(made.scans.run)
         yield made

@@ -45,7 +45,7 @@ def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, ex
     bench.give(EngineBack())
     start = bench.only(Start)
     bench.give(Succeeded(start.number, container=container(started_at_s=300.0)))
-    assert (bench.status.restart_count, bench.status.health) == (0, Health.HEALTHY)
+    assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
     assert (bench.status.started_at_s, bench.status.message) == (300.0, "")
 
 
@@ -56,7 +56,7 @@ def test_a_new_daemon_starts_containers_stopped_with_the_machine() -> None:
     bench.none(Start)
     bench.give(Permitted(start=True, remove=True))
     bench.give(Succeeded(bench.only(Start).number, container=container(started_at_s=300.0)))
-    assert (bench.status.restart_count, bench.status.health) == (0, Health.HEALTHY)
+    assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
 
 
 def test_a_jobs_attempt_fails_if_its_engine_stops() -> None:

@@ -62,7 +62,7 @@ def test_times_of_an_image_check_are_nanoseconds() -> None:
     [
         (None, Health.STARTING, ("true",)),
         (HealthCheck(command="own"), Health.STARTING, ("/bin/sh", "-c", "own")),
-        (HealthCheck(disable=True), Health.HEALTHY, None),
+        (HealthCheck(disable=True), Health.NONE, None),
     ],
 )
 def test_the_apps_check_overrides_the_images(

@@ -6,14 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.health_check import HealthCheck
 from consensus.model.task import Health
 from consensus.queries.awaited_ports import AwaitedPorts, find_awaited_ports
 from runtime.tasks.effects import StartPortCheck
 from runtime.tasks.inputs import Desired, Permitted, PortsProbed, Seen
-from tests.consensus.apply.test_naming import founded
-from tests.consensus.making import spec
+from tests.consensus.making import Feed, spec
 from tests.runtime.tasks.test_transitions import Bench, container
 
 AWAITED = AwaitedPorts(replica="web-1", tcp=frozenset([80]))
@@ -26,10 +26,10 @@ def publish(feed, name, host_port, **more):
 
 
 def test_only_apps_of_this_version_are_held_for_a_published_tcp_port():
-    feed = founded(3)
+    feed = Feed(level=3)
     stored = publish(feed, "stored", 8000)
     assert find_awaited_ports(feed.state, stored) is None
-    feed.accepted(c.RaiseFeatureLevel(4))
+    feed.accepted(c.RaiseFeatureLevel(LEVEL))
     assert not find_awaited_ports(feed.state, stored).holds_traffic
     web = publish(feed, "web", 8001)
     assert find_awaited_ports(feed.state, web) == AWAITED
@@ -45,7 +45,7 @@ def follow(ports, status=None):
     """Return a new daemon's lifecycle that has found the running container."""
     bench = Bench()
     task = bench.task if status is None else replace(bench.task, status=status)
-    desired = Desired(task, bench.spec, is_observed=True, awaited_ports=ports)
+    desired = Desired(task, bench.spec, awaited_ports=ports)
     bench.give(Permitted(True, True), desired, Seen(container()))
     return bench
 

@@ -11,8 +11,7 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from consensus.commands import DeleteApp, FoundCluster, RemoveTasks, RestartApp
-from consensus.log.features import LEVEL
+from consensus.commands import DeleteApp, RemoveTasks, RestartApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import VolumeMount
@@ -22,7 +21,6 @@ from consensus.model.task import Health, Task, TaskState
 from consensus.queries.writers import awaits_end_of
 from runtime.agent import Agent
 from runtime.engine.base import HOLDER_IMAGE, ContainerState
-from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.support.jumping_clock import clock_without_threads
@@ -237,7 +235,8 @@ async def test_an_unhealthy_sidecar_makes_the_replica_unhealthy(bench: Bench, au
     async with bench.agent():
         await bench.deploy(AppSpec(name="web", image="web:1", sidecars=[sidecar], restart=RestartPolicy(policy="no")))
         await trio.sleep(10)
-        assert bench.task.health is Health.HEALTHY
+        assert bench.task.health is Health.NONE, "the main container has no check"
+        assert bench.task.serving
         proposed = len(bench.cluster.proposed)
         await trio.sleep(60)
         assert len(bench.cluster.proposed) == proposed
@@ -301,7 +300,6 @@ async def test_an_init_container_waits_for_the_replica_that_still_writes_to_its_
     init = replace(INITS[0], volumes=data)
     async with bench.agent():
         await bench.cluster.add_node()
-        await bench.cluster.do(FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         spec = AppSpec(name="web", image="web:1", volumes=data, init_containers=[init])
         (bench.task_id,) = await bench.cluster.deploy(spec)
         await trio.sleep(10)

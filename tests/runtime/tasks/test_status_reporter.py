@@ -10,13 +10,12 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from consensus.commands import FoundCluster, ReportTasks
+from consensus.commands import ReportTasks
 from consensus.log.features import LEVEL, compute_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter, sentence
 from runtime.tasks.status_reporter import MAX_BATCH, StatusReporter
-from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.local_cluster import NODE, LocalCluster
 
 BATCH_S, PROGRESS_S = 0.02, 0.5
@@ -25,8 +24,10 @@ RUNNING = TaskStatus(state=TaskState.RUNNING)
 
 
 @asynccontextmanager
-async def reporting(replicas: int) -> AsyncIterator[tuple[LocalCluster, StatusReporter, Sequence[str]]]:
-    cluster = LocalCluster()
+async def reporting(
+    replicas: int, level: int = LEVEL
+) -> AsyncIterator[tuple[LocalCluster, StatusReporter, Sequence[str]]]:
+    cluster = LocalCluster(level=level)
     await cluster.add_node()
     ids = await cluster.deploy(AppSpec(name="web", image="busybox:local", replicas=replicas))
     reporter = StatusReporter(NODE, cluster.fsm, cluster, batch_s=BATCH_S, progress_batch_s=PROGRESS_S)
@@ -121,8 +122,7 @@ async def test_the_awaited_task_is_reported_as_data_when_all_nodes_know_the_fiel
     autojump_clock: MockClock, level: int
 ) -> None:
     wait = AwaitsWriter("pg.1.a")
-    async with reporting(1) as (cluster, reporter, (task,)):
-        await cluster.do(FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
+    async with reporting(1, level) as (cluster, reporter, (task,)):
         reporter.put(task, replace(STARTING, message=sentence(wait)), wait)
         await trio.sleep(10)
         assert reporter.waiting == 0

@@ -137,7 +137,7 @@ def test_a_new_task_is_pulled_created_started_and_reported() -> None:
     bench.running()
     assert bench.status == TaskStatus(
         state=TaskState.RUNNING,
-        health=Health.HEALTHY,
+        health=Health.NONE,
         engine_id="c1",
         image_id="sha256:1",
         ip_address="172.17.0.2",

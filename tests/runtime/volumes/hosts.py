@@ -22,6 +22,7 @@ from consensus.outcomes import Refusal
 from consensus.replica import snapshot
 from consensus.replica.proposer import Committed
 from consensus.replica.restoring import restore_image
+from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.deploying.folder_archives import index_folder
 from runtime import labels
@@ -32,7 +33,7 @@ from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import ArrivedData
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import CLUSTER, Feed, facts
 from tests.runtime.volumes.test_folder_sync import pack
 from tests.support.pools import SMALL
 
@@ -42,8 +43,7 @@ class World:
 
     def __init__(self, folder: Path, *, level: int = LEVEL, cluster_id: str = "c1") -> None:
         self.folder = folder
-        self.feed = Feed(session=cluster_id)
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, id=cluster_id, feature_level=level), ADMIN))
+        self.feed = Feed(session=cluster_id, id=cluster_id, level=level)
         self.leaderless = False
         self._joins = 0
 
@@ -63,7 +63,7 @@ class World:
     def join(self, node_id: str, disk: str = "", pool: StoragePool | None = None) -> Host:
         """A machine joins. `disk` names its engine's directory, by default after the node."""
         self._joins += 1
-        about = facts(self._joins, feature_level=LEVEL)
+        about = facts(self._joins)
         self.feed.accepted(c.AddNode(node_id, about), c.StartNode(node_id, boot_id=f"boot-{self._joins}", facts=about))
         if pool is not None:
             self.feed.accepted(c.ReportPool(StoragePoolReport(node_id=node_id, kind="file")))
@@ -83,8 +83,8 @@ class World:
 
     def restore_cluster(self, backup: bytes, cluster_id: str) -> None:
         """As `hivemind admin restore`."""
-        cluster = replace(CLUSTER, id=cluster_id, epoch=cluster_id, feature_level=LEVEL)
-        self.feed = Feed(session=cluster_id)
+        cluster = replace(CLUSTER, id=cluster_id, epoch=cluster_id)
+        self.feed = Feed(StateMachine(), session=cluster_id)
         image = restore_image(snapshot.decode(backup), cluster, admin=None, time_s=1.0)
         self.feed.fsm.restore(b"".join(snapshot.encode(image)))
 

@@ -48,6 +48,7 @@ from runtime.volumes.results import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
+from tests.consensus.making import CLUSTER
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World
 from tests.runtime.volumes.test_folder_sync import write
@@ -62,7 +63,9 @@ class Node:
         channel = net.channel(name)
         self.schedules: dict[str, BackupSchedule] = {}
         backups = VolumeBackups(
-            self.data, state=lambda: State(backup_schedules=Map(self.schedules)), unseal=lambda sealed: sealed
+            self.data,
+            state=lambda: State(cluster=CLUSTER, backup_schedules=Map(self.schedules)),
+            unseal=lambda sealed: sealed,
         )
         self.nodes = channel.nodes
         self.gateway = VolumeGateway(self.nodes, self.data, backups)

@@ -13,6 +13,7 @@ from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes.provider import VolumeProvider
+from tests.consensus.making import CLUSTER
 
 KEYS = MemberKeys(lambda: [bytes(32)])
 FILMS = Volume(
@@ -34,7 +35,7 @@ async def create_with(keys: MemberKeys, volume: Volume = FILMS) -> Any:
         return options
 
     engine: Any = SimpleNamespace(create_volume=create_volume)
-    state = State(volumes=Map(films=volume))
+    state = State(cluster=CLUSTER, volumes=Map(films=volume))
     provider = VolumeProvider(
         engine, cluster_id="c", node_id="n", state=lambda: state, proposer=engine, mounts=list, unseal=keys.unseal
     )

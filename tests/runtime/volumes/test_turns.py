@@ -16,7 +16,6 @@ from trio.testing import MockClock
 from consensus.commands import (
     CreateVolume,
     DeleteApp,
-    FoundCluster,
     RemoveTasks,
     RescheduleTasks,
     RestartApp,
@@ -30,7 +29,6 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
 from consensus.queries.writers import awaits_end_of
-from tests.consensus.making import ADMIN, CLUSTER
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
 from tests.runtime.test_agent import running
@@ -61,8 +59,8 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 
 
 @pytest.fixture
-async def cluster() -> LocalCluster:
-    cluster = LocalCluster()
+async def cluster(level: int) -> LocalCluster:
+    cluster = LocalCluster(level=level)
     await cluster.add_node()
     return cluster
 
@@ -126,13 +124,13 @@ async def _lose(cluster: LocalCluster, task_id: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("case", "mount"),
+    ("case", "mount", "level"),
     [
-        ("shared", {"shared": True}),
-        ("read-only", {"read_only": True}),
-        ("several replicas", {}),
-        ("start first", {}),
-        ("memory", {}),
+        ("shared", {"shared": True}, LEVEL),
+        ("read-only", {"read_only": True}, LEVEL),
+        ("several replicas", {}, LEVEL),
+        ("start first", {}, 2),
+        ("memory", {}, LEVEL),
     ],
 )
 async def test_tasks_that_need_not_wait(
@@ -161,7 +159,6 @@ async def test_a_successor_prepares_and_reports_which_task_it_waits_for(
     cluster: LocalCluster, engine: WatchedEngine, autojump_clock: MockClock
 ) -> None:
     """The successor's image is pulled before the old task is stopped. If the pull fails, the old task runs on."""
-    await cluster.do(FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
     async with running(cluster.agent(engine)):
         (before,) = await cluster.deploy(database())
         await trio.sleep(5)

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import ConsensusError
-from consensus.log.features import LEVEL
 from consensus.model.copy_record import copy_id
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -36,7 +35,7 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes import leases
 from runtime.volumes.fence.networks import Networks
 from runtime.volumes.fence.promises import Promises
-from tests.consensus.making import ADMIN, CLUSTER, Feed, spec
+from tests.consensus.making import Feed, spec
 from tests.sim.copies.machine import RESTART_LEASE_S, Machine, Row, run_inline
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Network
 
@@ -62,8 +61,7 @@ class World:
         self.answered_s, self.answered_by = -1.0, ""
         self._nursery = nursery
         feed = Feed()
-        feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        names = feed.add_nodes(rng.choice([3, 3, 5]), feature_level=LEVEL)
+        names = feed.add_nodes(rng.choice([3, 3, 5]))
         feed.accepted(*(c.ReportPool(StoragePoolReport(node_id=name, kind="file")) for name in names))
         policy = VolumePolicy(volume="", copies=rng.choice([2, 2, 3]), max_loss_s=rng.choice([4.0, 60.0, 60.0]))
         feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=policy))

@@ -15,7 +15,6 @@ from trio.testing import MockClock
 
 from api.interfaces.cloud_instance import CloudRefusal
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
@@ -27,7 +26,7 @@ from hivemind.cloud.addresses.keeper import LAST_PAUSE_S, LAST_RETRY_S, AddressK
 from hivemind.cloud.addresses.plan import RESTART_S
 from hivemind.cloud.guarded import GuardedAddresses
 from runtime.container_access import NodeUnreachable
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 from tests.hivemind.cloud.addresses.accounts import (
     ADDRESS,
     IPV6,
@@ -54,8 +53,7 @@ class World:
     def __init__(self, account: Account, api: Any) -> None:
         self.account = account
         self.feed = Feed()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(3, feature_level=LEVEL)
+        self.feed.add_nodes(3)
         provider = add_provider(self.feed, "cloud", account.provider_type)
         self.silent: set[str] = set()
         self.problems: dict[str, str] = {}
@@ -191,7 +189,7 @@ async def test_only_a_long_restart_moves_the_address(world: World, autojump_cloc
 async def test_a_holder_that_does_not_answer_a_new_leader_keeps_the_address_until_it_is_lost(
     world: World, autojump_clock: MockClock
 ) -> None:
-    behind_vpn = replace(facts(1, feature_level=LEVEL), address="100.64.0.1")
+    behind_vpn = replace(facts(1), address="100.64.0.1")
     world.feed.accepted(c.StartNode("n1", boot_id="again", facts=behind_vpn))
     world.create()
     async with world.lead():
@@ -378,7 +376,7 @@ async def test_a_node_must_listen_where_the_provider_delivers(world: World) -> N
 
 @only(AwsAccount)
 async def test_no_instance_loses_an_address_that_it_needs(world: World) -> None:
-    advertised = replace(facts(1, feature_level=LEVEL), address=world.account.machines[1].public)
+    advertised = replace(facts(1), address=world.account.machines[1].public)
     world.feed.accepted(c.StartNode("n1", boot_id="again", facts=advertised))
     world.account.holders[SECOND] = 2
     world.silent.add("n3")

@@ -12,13 +12,11 @@ from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.address import FloatingAddress
 from hivemind.cloud.addresses.links import AddressLinks
-from tests.consensus.making import ADMIN, CLUSTER, Feed
+from tests.consensus.making import Feed
 from tests.hivemind.cloud.addresses.accounts import ADDRESS, IPV6, SECOND, add_provider
 from tests.runtime.network.conftest import own_network  # noqa: F401
 
@@ -38,8 +36,7 @@ class Node:
     def __init__(self, folder: Path) -> None:
         self.record = folder / "record.json"
         self.feed = Feed()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(2, feature_level=LEVEL)
+        self.feed.add_nodes(2)
         for kind in ("hetzner", "digitalocean"):
             add_provider(self.feed, kind, kind)
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from api.interfaces.cloud_instance import InstanceType
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster_image import ImageVersion
@@ -24,7 +23,7 @@ from hivemind.cloud.pools import trials
 from hivemind.cloud.pools.plan import Known, Memory, Plan, make_plan
 from hivemind.orchestrator import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
+from tests.consensus.making import Feed, facts, running, spec
 
 TYPE = InstanceType(name="small", cpu_cores=4, memory_bytes=8 << 30, hourly_price=0.1, currency="EUR")
 POOL = NodePool(name="workers", max=5, provider="cloud", instance_type="small")
@@ -36,8 +35,7 @@ class World:
 
     def __init__(self, pool: NodePool = POOL) -> None:
         self.feed = Feed()
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-        self.feed.add_nodes(1, feature_level=LEVEL)
+        self.feed.add_nodes(1)
         self.feed.accepted(
             c.CreateCloudProvider(CloudProvider(name="cloud", provider_type="aws", region="r")), c.CreateNodePool(pool)
         )
@@ -86,7 +84,7 @@ class World:
         )
         self.do(report)
         if joins:
-            node = facts(10 + self.ordered, feature_level=LEVEL)
+            node = facts(10 + self.ordered)
             self.do(c.UseJoinToken(machine.joining.token_id, name))
             self.do(c.AddNode(name, node))
             self.do(c.StartNode(name, boot_id=f"{name}-1", facts=node))

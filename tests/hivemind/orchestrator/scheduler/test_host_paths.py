@@ -5,10 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.deployment import Change
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.strategy import BlueGreen
@@ -18,7 +16,7 @@ from consensus.outcomes import Refusal
 from consensus.queries.writers import find_contested_volume
 from hivemind.orchestrator.dry_run import DryRun, dry_run
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from tests.consensus.making import ADMIN, CLUSTER, Feed, running, spec
+from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.scheduler.test_fitness import gone, places, plan, wanted
 
 BIND: dict[str, Any] = {"binds": [BindMount(host_path="/srv", mount_path="/srv")]}
@@ -27,8 +25,7 @@ BIND: dict[str, Any] = {"binds": [BindMount(host_path="/srv", mount_path="/srv")
 @pytest.fixture
 def feed() -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    feed.add_nodes(2, feature_level=LEVEL)
+    feed.add_nodes(2)
     return feed
 
 

@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 
 class Cluster(Feed):
@@ -16,7 +16,6 @@ class Cluster(Feed):
 
     def __init__(self) -> None:
         super().__init__()
-        self.accepted(c.FoundCluster(CLUSTER, ADMIN))
         for number in (1, 2):
             about = replace(facts(number), overlay=OverlayMode.VXLAN)
             self.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b1", about))

@@ -9,6 +9,7 @@ import yaml
 
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus import commands as c
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port, VirtualService
 from consensus.model.health_check import HealthCheck
 from consensus.model.node import ConditionKind, NodeCondition
@@ -59,7 +60,7 @@ def test_names_keep_their_address_while_replicas_come_and_go(fields):
         assert {name: resolve(cluster, name, client) for name in expected} == expected
 
 
-@pytest.mark.parametrize(("level", "fields"), [(4, {}), (3, STACK)])
+@pytest.mark.parametrize(("level", "fields"), [(LEVEL, {}), (3, STACK)])
 def test_plain_apps_and_older_clusters_have_the_addresses_of_healthy_replicas(level, fields):
     cluster = NamedCluster(level)
     healthy, starting = cluster.deploy("api", HEALTHY, STARTING, **fields)

@@ -9,7 +9,6 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
@@ -21,7 +20,7 @@ from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.upstream import Upstream
 from runtime.network.routes import ServiceAddress, service_routes
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 ADDRESSES = {("db", "default"): "10.244.0.2", ("db", "shop"): "10.244.0.3", ("cache", "default"): "10.244.0.4"}
 
@@ -29,8 +28,7 @@ ADDRESSES = {("db", "default"): "10.244.0.2", ("db", "shop"): "10.244.0.3", ("ca
 @pytest.fixture
 def cluster() -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    about = replace(facts(1, feature_level=LEVEL), overlay=OverlayMode.VXLAN)
+    about = replace(facts(1), overlay=OverlayMode.VXLAN)
     feed.accepted(c.AddNode("n1", about), c.StartNode("n1", "b1", about))
     for (name, namespace), address in ADDRESSES.items():
         outcome = feed.accepted(c.DeployApp(replace(spec(name, 1), namespace=namespace)))

@@ -11,7 +11,7 @@ from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.service import Protocol
 from consensus.model.task import Health, TaskState, TaskStatus
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 
 def overlay_cluster() -> Feed:
@@ -24,7 +24,7 @@ def overlay_cluster() -> Feed:
 
 def add_ipv6(feed: Feed) -> None:
     """Gives the cluster an IPv6 range, and each container an additional address in it."""
-    feed.accepted(c.FoundCluster(CLUSTER, ADMIN), c.ExtendOverlay("fd12::/48", ipv6=True))
+    feed.accepted(c.ExtendOverlay("fd12::/48", ipv6=True))
     report = OverlayReport(OverlayStatus.CONNECTED, "", (Capability(IPV6, True, "the kernel's"),))
     feed.accepted(*(c.ReportOverlay(name, "b", report) for name in ("n1", "n2")))
     for task in list(feed.state.tasks.values()):

@@ -10,13 +10,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.ruleset import Ruleset, changes
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 
 NETWORKS = st.lists(st.sampled_from(["front", "back", "shared"]), unique=True, max_size=3)
 APPS = st.lists(st.tuples(st.sampled_from(["shop", "blog"]), NETWORKS, st.booleans()), min_size=1, max_size=6)
@@ -25,8 +24,7 @@ TENANTS = st.dictionaries(st.sampled_from(["shop", "blog"]), st.sampled_from(["s
 
 def cluster() -> Feed:
     feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
-    about = replace(facts(1, feature_level=LEVEL), overlay=OverlayMode.VXLAN)
+    about = replace(facts(1), overlay=OverlayMode.VXLAN)
     feed.accepted(c.AddNode("n1", about), c.StartNode("n1", "b1", about))
     return feed
 

@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import Health, TaskState, TaskStatus
@@ -16,7 +15,7 @@ from consensus.model.tenant import Tenant
 from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.encoding import transaction
 from runtime.network.nft.ruleset import changes
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
+from tests.consensus.making import Feed, facts, spec
 from tests.runtime.network.nft.kernel import Wiring
 from tests.runtime.network.nft.overlay_state import policy
 from tests.runtime.network.nft.test_large_rulesets import needs_kernel
@@ -36,9 +35,8 @@ class Scene:
 
     def __init__(self, wiring):
         self.wiring, self.feed, self.compiler = wiring, Feed(), Compiler("n1")
-        self.feed.accepted(c.FoundCluster(replace(CLUSTER, feature_level=LEVEL), ADMIN))
         for number in (1, 2):
-            about = replace(facts(number, feature_level=LEVEL), overlay=OverlayMode.VXLAN)
+            about = replace(facts(number), overlay=OverlayMode.VXLAN)
             self.feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b", about))
         for node, open_one, member in (("n1", OPEN, MEMBER), ("n2", FAR_OPEN, FAR_MEMBER)):
             self.feed.report(running(open_one), self.place(f"open-{node}", node, namespace="blog"))

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.task import Health, TaskState
 from consensus.model.tenant import Tenant
@@ -64,7 +65,7 @@ def test_stored_stacks_get_their_rules_when_the_cluster_reaches_level_4():
     cluster.deploy("api", HEALTHY, **STACK)
     cluster.deploy("plain", HEALTHY)
     assert not update(compiler, cluster).sets[ALL_PORTS].elements
-    upgraded = replace(cluster.state, cluster=replace(cluster.state.cluster, feature_level=4))
+    upgraded = replace(cluster.state, cluster=replace(cluster.state.cluster, feature_level=LEVEL))
     assert list(compiler.update(upgraded, (), {}).sets[ALL_PORTS].elements) == [cluster.get_virtual_ip("api")]
 
 

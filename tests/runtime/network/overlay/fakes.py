@@ -14,7 +14,7 @@ from runtime.network.overlay.changes import AnyChange
 from runtime.network.overlay.kernel_state import KernelState, Link, Route, VxlanFacts, WireguardFacts
 from runtime.network.overlay.plan import VXLAN, WIREGUARD, OverlayPlan, plan
 from runtime.network.overlay.ranges import OwnNetwork
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 
 OWN_KEY = "own key"
 _ETH0 = Link(name="eth0", mtu=1500, up=True, mac="02:00:00:00:00:01", addresses=frozenset({"10.0.0.2/24"}))
@@ -107,8 +107,7 @@ def settle(kernel: FakeKernel, wanted: OverlayPlan) -> None:
 
 def plan_of(nodes: int, mode: OverlayMode = OverlayMode.VXLAN, encryption: Encryption = Encryption.OFF) -> OverlayPlan:
     """The plan of node n1 in a cluster of this size, without direct routes."""
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, network=Network(encryption=encryption)), ADMIN))
+    feed = Feed(network=Network(encryption=encryption))
     for number in range(1, nodes + 1):
         key = OWN_KEY if number == 1 else f"key{number}"
         feed.accepted(c.AddNode(f"n{number}", replace(facts(number), overlay=mode, overlay_key=key)))

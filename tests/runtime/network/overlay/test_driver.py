@@ -23,7 +23,7 @@ from runtime.network.overlay.plan import BRIDGE, NETWORK, VXLAN, WIREGUARD, Over
 from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.ranges import OwnNetwork
 from runtime.network.overlay.rule_store import KnownRules
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import CLUSTER, Feed, facts
 from tests.runtime.network.overlay.fakes import OWN_KEY, FakeKernel, FakeTables
 from tests.runtime.network.overlay.test_engine_rules import DOCKER_20
 
@@ -140,8 +140,7 @@ class FakeNames:
 
 
 def founded(encryption: Encryption = Encryption.OFF) -> Feed:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, network=Network(encryption=encryption)), ADMIN))
+    feed = Feed(network=Network(encryption=encryption))
     for number in (1, 2):
         key = OWN_KEY if number == 1 else f"key{number}"
         feed.accepted(c.AddNode(f"n{number}", replace(facts(number), overlay=OverlayMode.VXLAN, overlay_key=key)))
@@ -355,8 +354,7 @@ async def test_a_network_with_containers_is_kept_when_the_mtu_shrinks(autojump_c
 
 
 def advertising(address: str, encryption: Encryption = Encryption.OFF) -> Feed:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, network=Network(encryption=encryption)), ADMIN))
+    feed = Feed(network=Network(encryption=encryption))
     feed.accepted(c.AddNode("n1", replace(facts(1), address=address, overlay=OverlayMode.VXLAN, overlay_key=OWN_KEY)))
     feed.accepted(c.AddNode("n2", replace(facts(2), address="192.0.2.2", overlay=OverlayMode.VXLAN, overlay_key="k")))
     return feed
@@ -441,9 +439,8 @@ async def test_a_network_of_another_owner_is_replaced_only_if_it_is_unused(
 
 
 async def test_a_node_without_a_subnet_is_degraded(autojump_clock: trio.abc.Clock) -> None:
-    feed = Feed()
-    tiny = replace(CLUSTER, network=replace(CLUSTER.network, ranges=("10.244.0.0/24",)))
-    feed.accepted(c.FoundCluster(tiny, ADMIN), c.AddNode("n0", replace(facts(9), overlay=OverlayMode.VXLAN)))
+    feed = Feed(network=replace(CLUSTER.network, ranges=("10.244.0.0/24",)))
+    feed.accepted(c.AddNode("n0", replace(facts(9), overlay=OverlayMode.VXLAN)))
     feed.accepted(c.AddNode("n1", replace(facts(1), overlay=OverlayMode.VXLAN)))
     async with running(feed, Machine()) as overlay:
         current, reason = await status(overlay)

@@ -13,7 +13,7 @@ from runtime.network.overlay import changes, reconciler
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.kernel_state import Route, WireguardFacts, WireguardPeer
 from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD, mac_of, overlay_mtu, plan
-from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
+from tests.consensus.making import Feed, facts
 from tests.runtime.network.overlay.fakes import OWN_KEY, FakeKernel, plan_of, settle
 
 
@@ -192,8 +192,7 @@ def test_packets_are_rejected_before_the_encrypted_tunnel_exists() -> None:
 
 
 def test_a_node_without_a_key_is_no_peer() -> None:
-    feed = Feed()
-    feed.accepted(c.FoundCluster(replace(CLUSTER, network=Network(encryption=Encryption.WIREGUARD)), ADMIN))
+    feed = Feed(network=Network(encryption=Encryption.WIREGUARD))
     feed.accepted(c.AddNode("n1", replace(facts(1), overlay=OverlayMode.VXLAN, overlay_key=OWN_KEY)))
     feed.accepted(c.AddNode("n2", replace(facts(2), overlay=OverlayMode.HOST_GW, overlay_key="key2")))
     feed.accepted(c.AddNode("n3", replace(facts(3), overlay=OverlayMode.VXLAN)))

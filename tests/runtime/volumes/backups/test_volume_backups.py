@@ -7,6 +7,7 @@ import ipaddress
 import logging
 import os
 import random
+import re
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -20,7 +21,7 @@ from msgspec.structs import replace
 from nacl.pwhash import argon2id
 
 from consensus.commands import CreateVolume, ResetVolume
-from consensus.log.features import LEVEL
+from consensus.log.features import LEVEL, VOLUME_COPIES
 from consensus.model.backup import (
     BackupResult,
     BackupRun,
@@ -53,13 +54,12 @@ def quick_keys(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Node:
-    def __init__(self, folder: Path, level: int = 3) -> None:
-        # Below feature level 4, the names of backups have no line. See `test_the_last_backup_of_earlier_data_stays`.
+    def __init__(self, folder: Path, level: int = LEVEL) -> None:
         self.world = World(folder, level=level)
         self.host = self.world.join("n1")
         self.world.feed.accepted(CreateVolume(Volume(name="v", created_at_s=1.0, node_id="n1")))
         self.provider, self.data = self.host.provider, self.host.data
-        self.state = State()
+        self.state = State(cluster=self.world.feed.state.cluster)
         self.backups = VolumeBackups(self.data, state=lambda: self.state, unseal=lambda sealed: sealed[::-1])
 
     async def directory(self) -> Path:
@@ -68,7 +68,7 @@ class Node:
     def scheduled(self, target: Any, **more: Any) -> BackupSchedule:
         spec = BackupSpec(name="nightly", volume="v", schedule="@daily", target=target, **more)
         schedule = BackupSchedule(spec=spec, created_at_s=0.0, updated_at_s=0.0)
-        self.state = State(backup_schedules=self.state.backup_schedules.set("nightly", schedule))
+        self.state = replace(self.state, backup_schedules=self.state.backup_schedules.set("nightly", schedule))
         return schedule
 
 
@@ -77,8 +77,8 @@ def run(number: int, at_s: float = 1_800_000_000.0) -> BackupRun:
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> Node:
-    node = Node(tmp_path)
+async def node(tmp_path: Path, level: int) -> Node:
+    node = Node(tmp_path, level)
     (await node.directory() / "file").write_bytes(HELD)
     return node
 
@@ -91,7 +91,7 @@ async def spoil_and_restore(node: Node, name: str) -> None:
 
 
 async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
-    node, numbers = Node(tmp_path, LEVEL), iter(range(1, 100))
+    node, numbers = Node(tmp_path), iter(range(1, 100))
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(count=1, age="1s"))
 
     async def last_of_three() -> str:
@@ -111,7 +111,8 @@ async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
     assert [each.name for each in await node.backups.stored("nightly")] == [restored, empty, good]
 
 
-async def test_to_a_directory_and_back(node: Node, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("level", "marks"), [(VOLUME_COPIES - 1, ""), (LEVEL, r"\.\w{6}\.\w+")])
+async def test_to_a_directory_and_back(node: Node, tmp_path: Path, marks: str) -> None:
     root = tmp_path / "backups"
     schedule = node.scheduled(DirectoryTarget(path=str(root)), keep=Retention(count=2))
     with pytest.raises(StoreError, match="there is no directory"):
@@ -119,7 +120,7 @@ async def test_to_a_directory_and_back(node: Node, tmp_path: Path) -> None:
     root.mkdir()
     made = [await node.backups.make(schedule, run(number)) for number in (1, 2, 3)]
     assert [(each.deleted, each.warning) for each in made] == [(0, ""), (0, ""), (1, "")]
-    assert made[0].stored == "v-20270115T080001Z-1.tar.zst"
+    assert re.fullmatch(rf"v-20270115T080001Z-1{marks}\.tar\.zst", made[0].stored)
     kept = sorted((root / "nightly").iterdir())
     assert [path.name for path in kept] == [made[1].stored, made[2].stored]
     assert {oct(path.stat().st_mode & 0o777) for path in kept} == {"0o600"}
@@ -133,16 +134,21 @@ async def test_to_a_directory_and_back(node: Node, tmp_path: Path) -> None:
             await node.backups.restore("nightly", missing, "v")
 
 
-async def test_a_wrong_clock_deletes_no_new_backup(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("level", [VOLUME_COPIES - 1, LEVEL])
+async def test_a_wrong_clock_deletes_no_new_backup(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int
+) -> None:
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(count=1))
     ahead = await node.backups.make(schedule, run(1, at_s=2_100_000_000.0))
     made = [(await node.backups.make(schedule, run(number))).stored for number in (2, 3)]
-    assert [each.name for each in await node.backups.stored("nightly")] == [ahead.stored, made[1]]
+    # Only backups with the mark of their schedule can be ordered by number instead of by time.
+    kept = [made[1]] if level >= VOLUME_COPIES else [ahead.stored, made[1]]
+    assert [each.name for each in await node.backups.stored("nightly")] == kept
 
     by_age = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(age="30d"))
     monkeypatch.setattr(time, "time", lambda: 2_200_000_000.0)
     await node.backups.make(by_age, run(4))
-    assert len(await node.backups.stored("nightly")) == 3, "this node's clock is not asked"
+    assert len(await node.backups.stored("nightly")) == len(kept) + 1, "this node's clock is not asked"
 
 
 async def test_an_interrupted_backup_leaves_no_file(
@@ -256,7 +262,7 @@ async def _clusters(folder: Path, target: Any) -> list[tuple[Node, BackupSchedul
     found = []
     for name, count in (("production", 5), ("drill", 1)):
         (folder / name).mkdir()
-        node = Node(folder / name, LEVEL)
+        node = Node(folder / name)
         (await node.directory() / "file").write_text(name)
         schedule = node.scheduled(target, keep=Retention(count=count))
         node.state = replace(node.state, cluster=replace(node.world.feed.state.cluster, id=name))

@@ -12,9 +12,9 @@ from consensus.model.node import NodeStatus
 from consensus.model.side_container import SideContainer
 from consensus.model.task import HOLDER, Health
 from consensus.model.volume_group import LEASE_S, VolumePolicy
-from consensus.replica.state_machine import StateMachine
 from runtime.tasks.observations import FENCED
 from runtime.volumes.fence.plan import FencePlan
+from tests.consensus.making import founded_machine
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
 from tests.runtime.volumes.fence.machine import NODE, Machine
 from tests.support.jumping_clock import clock_without_threads
@@ -38,7 +38,7 @@ def set_policy(machine, **policy):
 
 
 def copy_replica(machine):
-    fsm = StateMachine()
+    fsm = founded_machine()
     fsm.restore(machine.cluster.fsm.freeze()())
     return fsm
 
