@@ -22,7 +22,7 @@ from consensus.commands import (
     PromoteDeployment,
     RollbackDeployment,
 )
-from consensus.log.features import FIELDS_SINCE, REPEATED_ROLLBACKS, WHOLE_DEPLOYS
+from consensus.log.features import CHECKED_ROLLBACKS, FIELDS_SINCE, REPEATED_ROLLBACKS, WHOLE_DEPLOYS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
@@ -297,15 +297,18 @@ def rollback(draft: Draft, command: RollbackDeployment) -> AnyOutcome:
             return refusal
     elif deployment.status not in (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED):
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is nothing to roll back")
-    else:
-        # A change in place frees the old routes and ports at once.
-        old = draft.state.specs[app.name, deployment.old_revision]
-        moves = deployment.in_place and draft.state.feature_level >= WHOLE_DEPLOYS
-        if (refusal := route_conflict(draft, old) or (port_conflict(draft, old) if moves else None)) is not None:
-            return refusal
+    elif (refusal := _refuse_rollback(draft, deployment)) is not None:
+        return refusal
     deployment = rollout.turn_back(draft, app, deployment, "rolled back by hand")
     rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
+
+
+def _refuse_rollback(draft: Draft, deployment: Deployment) -> Refusal | None:
+    """A change in place frees the old routes and ports at once, so another app may have taken them."""
+    old = draft.state.specs[deployment.app, deployment.old_revision]
+    moves = deployment.in_place and draft.state.feature_level >= WHOLE_DEPLOYS
+    return route_conflict(draft, old) or (port_conflict(draft, old) if moves else None)
 
 
 def dismiss(draft: Draft, command: DismissDeployment) -> AnyOutcome:
@@ -406,6 +409,16 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
         if not deployment.promoted:
             deployment = rollout.take_over(draft, app, deployment)
         failed = rollout.finish(draft, draft.state.apps[app.name], deployment, DeploymentStatus.FAILED, reason)
+    elif (
+        draft.state.feature_level >= CHECKED_ROLLBACKS
+        and deployment.in_place
+        and deployment.promoted
+        and _refuse_rollback(draft, deployment) is not None
+    ):
+        stop_hooks(draft, deployment, reason)
+        # The refusal's own message may name an app of another tenant.
+        message = f"{reason}; not rolled back, because a previous port or route is no longer available"
+        failed = rollout.finish(draft, app, deployment, DeploymentStatus.FAILED, message)
     else:
         failed = rollout.turn_back(draft, app, deployment, reason)
     rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)

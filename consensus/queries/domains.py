@@ -48,7 +48,7 @@ def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[t
         deployment = state.find_deployment(state.apps[name])
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         if deployment is not None and deployment.in_place and deployment.promoted:
-            # Nothing can fail any more, so the old routes are free.
+            # A change in place frees the old routes at once.
             revisions = ()
         for revision in revisions:
             spec = state.specs[name, revision]

@@ -571,7 +571,7 @@ class State(Struct, frozen=True, kw_only=True):
         apps."""
         for name in sorted(name for name in self.changing_apps if name != but):
             deployment = self.find_deployment(self.apps[name])
-            # When nothing can fail any more, the old ports are free. Before level 5, they cannot differ.
+            # A change in place frees the old ports at once. Before level 5, they cannot differ.
             if deployment is None or (deployment.in_place and deployment.promoted and self.feature_level >= 5):
                 continue
             for revision in (deployment.old_revision, *deployment.new_revisions):

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.log.features import CHECKED_ROLLBACKS, LEVEL
+from consensus.model.app_spec import Port
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.hook import Hook, Hooks
+from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
@@ -183,3 +187,33 @@ def test_a_hook_has_no_volume_of_a_replica() -> None:
     (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
     assert (feed.state.resolve_spec(task).volumes, task.placement_message) == ([common], "")
     assert task.node_id is not None
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        [spec(ports=[Port(80, port)]) for port in (8080, 8081)],
+        [spec(routes=[HttpRoute(domain=domain, port=80)]) for domain in ("old.example", "new.example")],
+    ],
+    ids=["port", "route"],
+)
+@pytest.mark.parametrize(
+    ("level", "is_taken", "rolls_back"),
+    [(LEVEL, True, False), (LEVEL, False, True), (CHECKED_ROLLBACKS - 1, True, True)],
+)
+def test_an_automatic_rollback_takes_nothing_from_another_app(old, new, level, is_taken, rolls_back):
+    """During an upgrade, the entry must still have the effect that it has on older nodes."""
+    feed = cluster(2, level=level)
+    feed.accepted(c.DeployApp(old))
+    serve_all(feed)
+    feed.accepted(c.CreateDeployment("web", Change(spec=new), RollingUpdate(hooks=Hooks(post=HOOK)), execute=True))
+    _settle(feed)
+    if is_taken:
+        feed.accepted(c.DeployApp(replace(old, name="other")))
+    _hook_ends(feed, "post", well=False)
+    _settle(feed)
+    app, deployment = feed.state.apps["web"], _deployment(feed)
+    assert app.spec == (old if rolls_back else new)
+    assert deployment.status is (DeploymentStatus.ROLLED_BACK if rolls_back else DeploymentStatus.FAILED)
+    assert ("not rolled back" in deployment.message) is not rolls_back
+    assert (app.rollout, app.failed_rollout) == ("", deployment.id)
