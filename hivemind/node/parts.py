@@ -194,7 +194,7 @@ class Parts:
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("image-updates", self._image_watcher.run),
             Part("owners", self._owner_watcher.run),
-            Part("secret-references", self._reference_watcher.run),
+            Part("reference-alerts", self._reference_watcher.run),
             Part("reboots", self._reboots.run),
             Part("reboot-command", self._machine.run),
             *self.containers.list_parts(),

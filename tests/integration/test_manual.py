@@ -45,7 +45,7 @@ GIVEN = {
     """,
     "machines": "hivemind run --name db -n shop hivemind/whoami",
     "owners": "hivemind pipeline create web --repository https://git.invalid/ann/web",
-    "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf",
+    "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf; echo DB_PASSWORD=word > staging.env",
     "site-health": """
         echo '<h1>Sorry</h1>' > sorry.html
         echo 'services: {web: {image: hivemind/whoami, x-hivemind: {routes: ["http://shop.example.com=80"]}}}' > s.yml
