@@ -8,6 +8,7 @@ with Lab(3) as lab, LabCluster(lab, data_dir=tmp_path) as cluster:
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 from collections import Counter
@@ -49,7 +50,10 @@ class LabNode(Node):
 
     def start(self) -> None:
         assert not self.is_running(), f"{self.name} runs already"
-        self._on_host = self.host.popen(self.argv, NO_WATCH, log=self.log)
+        # Forking saves over a second of CPU. Restarts must take their real time, since leases expire meanwhile, and
+        # soaks and benchmarks, which run without workers, measure real processes.
+        fork = self._on_host is None and "PYTEST_XDIST_WORKER" in os.environ
+        self._on_host = self.host.popen(self.argv, NO_WATCH, log=self.log, fork=fork)
 
     def start_again(self) -> int:
         """Tries to start a second daemon while the first one runs. Returns its exit status."""

@@ -25,8 +25,13 @@ class Cgroups(ABC):
     def __init__(self, prefix: str) -> None:
         self.prefix = prefix
 
-    join: str
-    """A shell command that moves the shell into the host's cgroup. It runs in the host's namespaces."""
+    join_files: str
+    """A glob pattern, in the host's namespaces, for the files to which a process writes 0 to join its cgroups."""
+
+    @property
+    def join(self) -> str:
+        """A shell command that moves the shell into the host's cgroups."""
+        return f"for f in {self.join_files}; do echo 0 > $f; done"
 
     @abstractmethod
     def _roots(self) -> list[Path]:
@@ -70,7 +75,7 @@ class Cgroups(ABC):
 class CgroupsV1(Cgroups):
     """https://docs.kernel.org/admin-guide/cgroup-v1/"""
 
-    join = "for f in /sys/fs/cgroup/*/cgroup.procs; do echo 0 > $f; done"
+    join_files = "/sys/fs/cgroup/*/cgroup.procs"
 
     def __init__(self, prefix: str) -> None:
         super().__init__(prefix)
@@ -125,7 +130,7 @@ class CgroupsV2(Cgroups):
     process to the child `init`, which all later ones enter, too.
     """
 
-    join = "echo 0 > /sys/fs/cgroup/init/cgroup.procs"
+    join_files = "/sys/fs/cgroup/init/cgroup.procs"
     _root = Path("/sys/fs/cgroup")
 
     def _roots(self) -> list[Path]:

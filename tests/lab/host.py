@@ -7,6 +7,7 @@ import os
 import shlex
 import signal
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -152,11 +153,13 @@ class Host:
 
     def argv(self, argv: Sequence[str]) -> list[str]:
         """The command line that runs `argv` on the host, in its namespaces and cgroups."""
-        init = self.init_pid()
-        if init is None:
-            raise LabError(f"{self.name} is off")
-        enter = ["nsenter", "-t", str(init), "-m", "-u", "-i", "-n", "-p", "-C", "--"]
+        enter = ["nsenter", "-t", str(self._require_init()), "-m", "-u", "-i", "-n", "-p", "-C", "--"]
         return [*enter, "sh", "-c", f'{self._cgroups.join}; exec "$@"', "sh", *argv]
+
+    def _require_init(self) -> int:
+        if (init := self.init_pid()) is None:
+            raise LabError(f"{self.name} is off")
+        return init
 
     def exec(self, *argv: str, stdin: str | None = None, check: bool = True) -> str:
         """Runs a program on the host and returns its output. Raises LabError if it fails, unless `check` is False."""
@@ -168,13 +171,19 @@ class Host:
         env: Mapping[str, str] | None = None,
         *,
         log: Path | None = None,
+        fork: bool = False,
     ) -> HostProcess:
         """Starts a program on the host, which runs until it ends, is killed, or the host is powered off.
 
         `env` is added to this process's environment. Output goes to `log`, by default a file in the host's log folder.
+        With `fork`, `python -m …` is forked from a server that has imported Hivemind (see `tests.support.forked`).
         """
         log = log or self.folder / "log" / f"{Path(argv[0]).name}.log"
-        process = HostProcess(self.argv(argv), {**os.environ, **(env or {})}, log)
+        if fork and tuple(argv[:2]) == (sys.executable, "-m"):
+            command = [*argv[:2], "tests.lab.enter", str(self._require_init()), self._cgroups.join_files, *argv[2:]]
+        else:
+            command = self.argv(argv)
+        process = HostProcess(command, {**os.environ, **(env or {})}, log, server=self.number)
         self._processes.append(process)
         return process
 

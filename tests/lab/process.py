@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import signal
-import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from tests.lab.commands import LabError, first_child, send_signal, wait_for
+from tests.support import forked
 
 _START_TIMEOUT_S = 60.0
 
@@ -15,13 +15,11 @@ _START_TIMEOUT_S = 60.0
 class HostProcess:
     """`pid` is the program's pid on this machine, not the one within its host."""
 
-    def __init__(self, argv: Sequence[str], env: Mapping[str, str], log: Path) -> None:
+    def __init__(self, argv: Sequence[str], env: Mapping[str, str], log: Path, *, server: int = 0) -> None:
         self.log = log
         with log.open("ab") as output:
             # To enter a pid namespace, nsenter starts the program as its child.
-            self._nsenter = subprocess.Popen(
-                argv, env=env, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
-            )
+            self._nsenter = forked.start(argv, env, stdout=output.fileno(), stderr=output.fileno(), server=server)
         wait_for(
             lambda: self._nsenter.poll() is not None or first_child(self._nsenter.pid) is not None,
             _START_TIMEOUT_S,

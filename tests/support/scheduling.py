@@ -21,8 +21,8 @@ from tests.support.tiers import is_real
 SHARING = {
     "tests/clients": math.inf,
     "tests/conformance": math.inf,
-    "tests/dashboard": 400.0,
-    "tests/e2e": 400.0,
+    "tests/dashboard": 800.0,
+    "tests/e2e": 800.0,
     "tests/tidy": math.inf,
 }
 """Folders whose files share a cluster, a lab or the parsed sources, with the seconds that a batch may take. Each batch

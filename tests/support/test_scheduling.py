@@ -11,7 +11,7 @@ from tests.support.scheduling import SHARING, choose_batch, plan_batches
 
 def make_record(seed):
     rng = random.Random(seed)
-    sizes = {"api": (300, 4), "clients": (3, 30), "e2e": (50, 45), "integration": (60, 30), "sim": (40, 10)}
+    sizes = {"api": (300, 4), "clients": (3, 30), "e2e": (70, 45), "integration": (60, 30), "sim": (40, 10)}
     return {
         f"tests/{area}/test_{number}.py": min(rng.expovariate(1 / mean_s), 300)
         for area, (count, mean_s) in sizes.items()
