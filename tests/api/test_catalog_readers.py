@@ -213,6 +213,7 @@ def test_variables_cannot_grow_without_end(variables: str) -> None:
 _PIECES = ["", "[]", "{}", "null", "[[]]", "{a: {}}", "1", "${", "$", "../..", "!reset a", "[{}]", "[null]", ":", "\0"]
 
 
+@pytest.mark.slow
 @given(st.sampled_from([make_coolify(), make_dokploy()]), st.data())
 @settings(max_examples=300)
 def test_a_damaged_template_is_read_or_refused(files: dict[str, str], data: st.DataObject) -> None:
@@ -227,6 +228,7 @@ def test_a_damaged_template_is_read_or_refused(files: dict[str, str], data: st.D
         assert "services" in read({**files, name: "\n".join(lines)})[0]
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.from_regex(r"[A-Z]{1,3}", fullmatch=True), st.text("a $'\"\\\n\r#{}=é0")))
 def test_variables_are_read_as_they_were_written(variables: dict[str, str]) -> None:
     assert parse_env_variables(write_variables(variables)) == variables
@@ -268,6 +270,7 @@ def test_both_sides_of_an_update_are_kept(own: Any, new: Any, merged: Any, lost:
 _LINES = st.lists(st.sampled_from(["a: 1\n", "a: 2\n", "  b: 1\n", "c\n", "d=1\n", "d=2\n"]), max_size=8).map("".join)
 
 
+@pytest.mark.slow
 @given(_LINES, _LINES, _LINES)
 def test_no_line_of_the_user_is_lost_in_a_merge(base: str, own: str, new: str) -> None:
     assert merge_texts(base, base, new) == (new, [])

@@ -184,6 +184,7 @@ GRANTING = {
 }
 
 
+@pytest.mark.slow
 def test_every_route_that_hands_out_access_has_a_case() -> None:
     def find_calls(function: Any, seen: set[str]) -> set[str]:
         """The names that `function` calls, also through other functions of its module."""

@@ -90,6 +90,7 @@ async def test_metrics_are_null_when_the_node_is_unreachable(admin: Any, world: 
     assert data["containers"][0]["metrics"] is None
 
 
+@pytest.mark.slow
 async def test_every_field_can_be_read(admin: Any, world: Any) -> None:
     """The query is built from the schema and selects all scalar fields of all nouns."""
     await world.deploy("web", replicas=1, volumes=[{"name": "data", "mount_path": "/data"}])
@@ -182,6 +183,7 @@ async def test_graphql_checks_the_same_permissions_as_rest(world: Any, admin: An
     assert "errors" in await ask(rob, "{ apps { name containers { id } } }")
 
 
+@pytest.mark.slow
 async def test_a_query_can_read_100_containers(admin: Any, world: Any) -> None:
     await world.deploy("web", replicas=100)
     body = await ask(admin, "{ containers { id name image status node { id address } app { name service { name } } } }")

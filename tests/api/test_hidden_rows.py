@@ -49,6 +49,7 @@ async def answer(client: Client, method: str, path: str, body: Any, names: Seede
     return int(got.status_code), text.replace("hidden-", "").replace("absent-", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", ABOUT_ROWS, ids=lambda route: route.name)
 async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Route) -> None:
     """Also where the request is wrong in other ways."""

@@ -25,6 +25,7 @@ def apply(*ingresses, service=None):
     return translate_manifests(documents, "shop")
 
 
+@pytest.mark.slow
 @given(st.sampled_from(PREFIXES), st.from_regex(r"new[a-z.-]{0,12}", fullmatch=True))
 def test_an_unknown_annotation_of_a_controller_is_refused_with_the_way_out(prefix, name):
     (note,) = apply({prefix + name: "x"}).refusals

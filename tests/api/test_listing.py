@@ -145,6 +145,7 @@ def test_invalid_parameters_are_refused_with_their_name(name: str, value: str) -
         ask(**{name: value})
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text(max_size=12), st.text(max_size=12), max_size=4))
 def test_any_query_succeeds_or_raises_invalid_request(parameters: dict[str, str]) -> None:
     with suppress(InvalidRequest):

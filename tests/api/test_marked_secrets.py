@@ -297,6 +297,7 @@ def find(answers: dict[str, str], *marks: str) -> set[str]:
     return {request for request, text in answers.items() if any(spelling in text for spelling in spellings)}
 
 
+@pytest.mark.slow
 async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World, planted: dict[str, str]) -> None:
     of_admin, of_viewer = await read_everything(world, "admin"), await read_everything(world, "vera")
     assert find(of_admin, VARIABLE) >= {"/apps/it", "/jobs/job", "/cicd/pipelines/it"}
@@ -308,6 +309,7 @@ async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World, 
     assert find(of_viewer, *SECRETS, VARIABLE) == set()
 
 
+@pytest.mark.slow
 async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
     world: World, planted: dict[str, str]
 ) -> None:
@@ -323,6 +325,7 @@ async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
         assert (status, SECRET in error["message"]) == (expected, False)
 
 
+@pytest.mark.slow
 async def test_hidden_values_of_a_release_can_be_sent_back(admin: Client, planted: dict[str, str]) -> None:
     values = (await admin.get("/helm/releases/chart"))["values"]
     assert values == {"password": "<hidden>"}

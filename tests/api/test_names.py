@@ -54,6 +54,7 @@ def test_the_tables_of_names() -> None:
     assert {table for route in NAMED for table in map_named_variables(route.path).values()} == NAMED_TABLES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", NAMED, ids=lambda route: route.name)
 async def test_each_route_finds_its_named_row_in_the_requested_namespace(
     world: Any, admin: Client, route: Route

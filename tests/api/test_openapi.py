@@ -86,6 +86,7 @@ def test_examples_of_request_bodies_pass_validation(route: Route) -> None:
         assert list(body.problems()) == []
 
 
+@pytest.mark.slow
 async def test_the_document_and_its_page_need_no_login_and_no_external_files(world: Any, make_client: Any) -> None:
     client = world.app.test_client()
     answer = await client.get("/api/openapi.json")

@@ -497,6 +497,7 @@ async def test_the_audit_log_names_it(world: World, admin: Client, noun: Noun) -
     assert named.endswith("logging.endpoint" if noun.kind == "export" else "shop")
 
 
+@pytest.mark.slow
 def test_the_audit_log_names_the_object_of_every_command_that_a_route_proposes() -> None:
     routes = "".join(file.read_text() for file in Path(api.__file__).parent.glob("routes/*.py"))
     rng, feed, unnamed = random.Random(1), Feed(), set()

@@ -44,6 +44,7 @@ def test_which_requests_travel_in_clear(scheme: str, peer: str, headers: dict[st
     assert travels_in_clear(scope, TRUSTED) is in_clear
 
 
+@pytest.mark.slow
 async def test_every_door_refuses_but_that_of_acme(make_world: Any) -> None:
     deps = make_world().deps
     client = create_app(replace(deps, settings=replace(deps.settings, requires_tls=True))).test_client()

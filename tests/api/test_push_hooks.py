@@ -230,6 +230,7 @@ async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> Non
     assert [run.commit for run in runs] == [Commit(FIRST, "Release", "Ann", tag=tag) for tag in ("v1", "v2")]
 
 
+@pytest.mark.slow
 async def test_a_push_of_many_commits(world: Any, admin: Any) -> None:
     path, secret = await _hook(world, admin)
     body = json.dumps(_changing(*(f"src/{number}{'a' * 200}" for number in range(30_000)))).encode()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from consensus.model.audit import REMEMBERED
 
 
@@ -92,6 +94,7 @@ async def test_the_audit_log_records_user_action_target_outcome_and_address(
     assert (await vera.send("GET", "/audit"))[0] == 403
 
 
+@pytest.mark.slow
 async def test_the_audit_log_is_bounded_and_survives_a_snapshot(world: Any, admin: Any) -> None:
     for _ in range(30):
         for _ in range(400):

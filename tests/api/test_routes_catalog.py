@@ -104,6 +104,7 @@ async def test_an_install_is_protected_and_its_passwords_are_only_in_secrets(mak
     assert not [each for each in passwords if each.decode() in stored + exported]
 
 
+@pytest.mark.slow
 @FORMATS
 async def test_an_update_keeps_the_passwords_and_the_changes_of_the_user(make: Any) -> None:
     shop = await Shop().start(make())
@@ -179,6 +180,7 @@ async def test_a_mistake_names_its_field(body: dict[str, Any], message: str) -> 
     assert message in (await (await Shop().start(make_coolify())).refuse(**body))[1]
 
 
+@pytest.mark.slow
 async def test_protection_follows_the_size_of_the_cluster_unless_it_was_declined() -> None:
     shop = await Shop().start(make_coolify(), nodes=1)
     assert "With 3 nodes" in (await shop.install(**BOOK))["protection"][0]
@@ -261,6 +263,7 @@ def trusting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(conftest, "UserUrls", lambda: UserUrls([ip_network("127.0.0.0/8")]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("filters", [True, False])
 @pytest.mark.usefixtures("trusting")
 async def test_a_public_source_is_fetched_once_and_pinned(tmp_path: Path, filters: bool) -> None:
@@ -286,6 +289,7 @@ async def test_a_public_source_is_fetched_once_and_pinned(tmp_path: Path, filter
     assert (await shop.search(), await shop.is_outdated()) == ([], None)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("trusting")
 async def test_the_login_of_a_source_goes_only_to_its_repository(tmp_path: Path) -> None:
     with GitServer(tmp_path, login="ann:secret") as private, GitServer(tmp_path) as other:
@@ -310,6 +314,7 @@ async def test_references_are_not_deployed_by_a_user_who_cannot_fill_them_in() -
     assert (status, "secret variables" in answer["message"]) == (403, True)
 
 
+@pytest.mark.slow
 def test_the_readers_are_not_loaded_before_their_first_use() -> None:
     program = (
         "import sys, api.app, api.catalog; print(*(m for m in sys.modules if m.startswith('api.formats.catalog.')))"

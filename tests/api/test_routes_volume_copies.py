@@ -230,6 +230,7 @@ async def test_a_lag_that_was_not_observed_is_null(admin: Any, world: Any) -> No
     assert (await read_copies(admin))[1] == ("node-2", "unknown", None)
 
 
+@pytest.mark.slow
 async def test_a_silent_node_delays_a_list_briefly_and_a_lost_one_is_not_asked(admin: Any, world: Any) -> None:
     await world.copy("data", mirrors=("node-2", "node-3"))
     world.volumes.rounds["node-2"] = None

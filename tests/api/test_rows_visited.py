@@ -166,6 +166,7 @@ def make_request(route, objects):
     return route.method, path, body or (None if route.body is None else example_of(route.body))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 async def test_no_route_grows(snapshots, seeded, user):
     clients, growing, accepted = await log_in(snapshots, user), {}, 0
@@ -238,6 +239,7 @@ def list_steps(namespace):
         yield "DELETE", "/stacks/crowd?volumes=true", None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("user", "namespace"), USERS.items())
 async def test_nothing_that_users_do_grows(snapshots, user, namespace):
     clients, faults = await log_in(snapshots, user), {}
@@ -267,11 +269,13 @@ def find_growing_commands(snapshots, count):
     return growing
 
 
+@pytest.mark.slow
 def test_no_command_grows(snapshots):
     growing = find_growing_commands(snapshots, 1200)
     assert growing.keys() <= COMMANDS_ABOUT_ALL.keys(), pformat(growing, width=200)
 
 
+@pytest.mark.slow
 async def test_a_planted_scan_is_found(snapshots, seeded, monkeypatch):
     def has_dependents(state, spec):
         return any(each.app == spec.name for app in state.apps.values() for each in app.spec.depends_on)

@@ -58,6 +58,7 @@ async def test_a_run_deploys_only_its_own_stack_and_is_named_in_the_audit_log(wo
     assert {app["namespace"] for app in (await run.get("/apps"))["apps"]} == {"shop"}
 
 
+@pytest.mark.slow
 async def test_every_request_that_is_no_part_of_a_deploy_is_refused(world, admin):
     _, run = await begin_run(world, admin)
     routes = [route for route in all_routes() if route.access is not Access.PUBLIC]

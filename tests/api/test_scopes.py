@@ -58,8 +58,9 @@ async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, 
     return int(answer.status_code), str(await answer.get_data(as_text=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", SCOPED, ids=lambda route: route.name)
-@pytest.mark.parametrize("level", [pytest.param(NAMES_PER_NAMESPACE - 1, marks=pytest.mark.slow), LEVEL])
+@pytest.mark.parametrize("level", [NAMES_PER_NAMESPACE - 1, LEVEL])
 async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route, level: int) -> None:
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
     for seeded in (ours, theirs) if route.path.startswith("/databases") else ():
@@ -303,6 +304,7 @@ def test_a_route_of_a_namespaced_resource_must_declare_its_namespace() -> None:
 VERB_AND_RESOURCE = st.sampled_from([("read", "*"), ("*", "*"), ("read", "apps"), ("read", "containers")])
 
 
+@pytest.mark.slow
 @settings(max_examples=8, deadline=None, phases=[Phase.explicit, Phase.generate])
 @given(
     held=st.sets(st.sampled_from(["aa", "bb", "cc"]), min_size=1),

@@ -98,6 +98,7 @@ async def test_the_secret_counts_only_after_its_confirmation(world: World) -> No
     assert (await olga.client.send("POST", "/auth/totp/confirm", {"code": olga.wait_for_code()}))[0] == 409
 
 
+@pytest.mark.slow
 async def test_the_password_alone_opens_nothing(world: World) -> None:
     password = basic("admin", "admin-password")
     assert await Client(world, password).get("/apps")
@@ -223,6 +224,7 @@ async def test_a_new_user_of_the_same_name_has_no_factor(world: World, admin: Cl
     assert await olga.try_codes(None) == [200]
 
 
+@pytest.mark.slow
 async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -> None:
     key, _ = await make_key(world, admin, "ci")
     assert (await admin.send("PUT", "/config/auth.require_totp", {"value": True}))[0] == 200

@@ -96,6 +96,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> World:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 async def test_a_secret_variable_is_in_no_answer_and_no_row(world: World, admin: Client, way: str) -> None:
     method, path, body = WAYS[way]
@@ -135,6 +136,7 @@ async def test_a_field_that_cannot_hide_a_value_is_named(admin: Client) -> None:
 _WORDS = st.lists(st.sampled_from(["HIVE", "SECRET", "$(", ")", "abcd", "abcde", "_A", " "]), max_size=6).map("".join)
 
 
+@pytest.mark.slow
 @given(values=st.lists(_WORDS, min_size=1, max_size=3), word=_WORDS)
 def test_a_container_gets_the_text_of_the_files(values: list[str], word: str) -> None:
     apps = {"web": AppSpec(name="web", image="x", command=["run", word])}

@@ -25,6 +25,7 @@ LISTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["release", "repository"])
 @pytest.mark.parametrize("value", [None, "", "x y", "²", "-1", "9" * 5000, "http://["], ids=lambda each: repr(each)[:9])
 async def test_lists_answer_whatever_the_labels_say(kind: str, value: str | None) -> None:

@@ -35,6 +35,7 @@ class Machines:
         return [round(clock.now_s() - self.true_s) for clock in self.clocks]
 
 
+@pytest.mark.slow
 @given(st.sampled_from([1, 2, 3, 5]), st.lists(st.sampled_from([*ERRORS_S, 0]), min_size=1, max_size=6), st.data())
 def test_no_daemon_follows_the_jumps_of_one_clock(count, errors_s, data):
     machines, wrong = Machines(*[0] * count), data.draw(st.integers(0, count - 1))
@@ -121,6 +122,7 @@ OWN_CLOCK = {
 }
 
 
+@pytest.mark.slow
 def test_only_the_listed_modules_read_the_clock_of_the_machine():
     paths = (path for package in ("api", "consensus", "hivemind", "runtime") for path in (ROOT / package).rglob("*.py"))
     found = [

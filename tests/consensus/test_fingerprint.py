@@ -18,6 +18,7 @@ from tests.consensus.random_commands import random_command
 from tests.consensus.test_machine import fed, seeds
 
 
+@pytest.mark.slow
 @given(seeds, st.integers(1, 100))
 @settings(max_examples=40, deadline=None)
 def test_the_incremental_fingerprint_equals_one_computed_from_all_rows(seed: int, steps: int) -> None:

@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ def deploy_something(rng):
     return c.DeployApp(spec(name, rng.randint(0, 2), namespace=namespace, volumes=mounts, depends_on=needed))
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 @settings(max_examples=25, deadline=None)
 def test_queries_equal_scans_after_any_commands(seed):

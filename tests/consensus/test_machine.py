@@ -52,6 +52,7 @@ def test_every_command_has_an_apply_function() -> None:
         assert apply_function(command)
 
 
+@pytest.mark.slow
 @given(seeds, st.integers(1, 120))
 @settings(max_examples=150, deadline=None)
 def test_indexes_always_equal_those_rebuilt_from_the_tables(seed: int, steps: int) -> None:
@@ -97,6 +98,7 @@ def assert_sound(state: State) -> None:
     assert {name for app in state.apps.values() for name in app.service_names} | independent == set(state.services)
 
 
+@pytest.mark.slow
 @given(seeds, st.integers(1, 100))
 @settings(max_examples=60, deadline=None)
 def test_the_same_entries_give_the_same_state_events_and_snapshot(seed: int, steps: int) -> None:
@@ -106,6 +108,7 @@ def test_the_same_entries_give_the_same_state_events_and_snapshot(seed: int, ste
     assert other.freeze()() == feed.fsm.freeze()()
 
 
+@pytest.mark.slow
 @given(seeds, st.integers(0, 100), st.integers(0, 40))
 @settings(max_examples=60, deadline=None)
 def test_a_machine_restored_from_a_snapshot_behaves_like_the_original(seed: int, steps: int, more: int) -> None:
@@ -124,6 +127,7 @@ def test_a_machine_restored_from_a_snapshot_behaves_like_the_original(seed: int,
     assert restored.freeze()() == feed.fsm.freeze()()
 
 
+@pytest.mark.slow
 @given(seeds, st.integers(10, 100))
 @settings(max_examples=150, deadline=None)
 def test_repeated_commands_of_a_leader_have_no_effect(seed: int, steps: int) -> None:

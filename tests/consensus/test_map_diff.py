@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -37,6 +38,7 @@ def list_versions(steps):
     return versions
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_a_diff_has_each_key_that_differs_once(steps):
     *earlier, after = list_versions(steps)

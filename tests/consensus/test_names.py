@@ -50,6 +50,7 @@ def test_every_row_has_a_unique_key_that_its_namespace_and_name_resolve_to(
         assert split(key)[0] in (None, namespace)
 
 
+@pytest.mark.slow
 @given(LEGACY, ROWS, NAMESPACES, NAMES)
 def test_a_missing_row_has_no_key_and_a_new_row_gets_an_unused_one(
     legacy: dict[str, str], new: list[tuple[str, str]], namespace: str, name: str
@@ -60,6 +61,7 @@ def test_a_missing_row_has_no_key_and_a_new_row_gets_an_unused_one(
         assert find_or_make_key(rows.homes.get, namespace, name) not in rows.homes
 
 
+@pytest.mark.slow
 @given(LEGACY, ROWS, NAMES, st.sets(NAMESPACES))
 def test_an_unqualified_name_means_the_row_in_default_or_the_only_visible_one(
     legacy: dict[str, str], new: list[tuple[str, str]], name: str, readable: set[str]

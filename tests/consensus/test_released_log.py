@@ -57,6 +57,7 @@ def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path)
         assert {name for name in (*released, "specs") if not getattr(state, name)} == NOT_RECORDED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_release_gets_the_same_from_random_commands(released_consensus: Path, released_level: int, seed: int) -> None:
     """While a cluster is upgraded, nodes of both versions apply the same entries."""
@@ -81,6 +82,7 @@ def list_texts(root: Path) -> set[str]:
     return texts
 
 
+@pytest.mark.slow
 def test_the_texts_of_a_release_are_kept(released_consensus: Path) -> None:
     """They are part of the fingerprint. Better wording needs a feature level: see consensus/apply/wording.py."""
     assert list_texts(released_consensus) - list_texts(ROOT) == set()

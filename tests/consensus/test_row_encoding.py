@@ -111,6 +111,7 @@ def find_todays(kind: type) -> Any:
     return getattr(import_module(MOVED.get(name, module)), name)
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=60)
 def test_rows_and_outcomes_have_the_bytes_of_a_release(release: Release, seed: int):

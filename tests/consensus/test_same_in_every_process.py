@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from consensus.log.entry import decode
 from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
@@ -16,6 +18,7 @@ from tests.consensus.replay import replay_in_process, replayed
 STEPS = 4000
 
 
+@pytest.mark.slow
 def test_the_order_of_hashes_does_not_affect_the_state() -> None:
     rng, feed = random.Random(1), Feed()
     for _ in range(STEPS):

@@ -67,6 +67,7 @@ def test_a_setting_is_unknown_until_all_nodes_support_it() -> None:
     assert not feed.state.settings
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(sorted(kinds())), st.booleans() | st.integers(-5, 500) | st.floats(-2, 200) | st.text(max_size=3)
 )

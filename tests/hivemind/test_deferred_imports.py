@@ -69,6 +69,7 @@ def test_imported_modules_stay() -> None:
     assert (sys.modules["inspect"], sys.modules["subprocess"]) == (inspect, subprocess)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, derandomize=True, deadline=None)
 @given(st.lists(st.sampled_from(["a", "b c", " ", "    ", "\t", "\n", "\n", "\b"]), max_size=12).map("".join))
 def test_docstrings_are_cleaned_as_by_inspect(text: str) -> None:
@@ -99,6 +100,7 @@ click.Command("a", params=[click.Option(["--b"], default=lambda: 1, show_default
     assert "[default: (dynamic)]" in ended.stdout
 
 
+@pytest.mark.slow
 def test_a_daemon_starts_without_the_libraries_of_features_that_it_may_never_use() -> None:
     program = """
 import sys

@@ -118,6 +118,7 @@ _TREES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(_TREES)
 @settings(deadline=None, max_examples=50)
 def test_a_text_is_measured_as_the_values_that_it_stands_for(tree: object) -> None:
@@ -128,6 +129,7 @@ def test_a_text_is_measured_as_the_values_that_it_stands_for(tree: object) -> No
     assert vars(of_text) == vars(of_tree)
 
 
+@pytest.mark.slow
 def test_all_yaml_is_loaded_in_one_place() -> None:
     loading = re.compile(r"yaml\.(\w*load\w*|compose\w*|parse|scan|decode)|(\w+\.)?(?!_Loader$)\w*Loader")
     found = set()
@@ -173,6 +175,7 @@ def test_a_compose_project_that_grows_is_refused(kind: str) -> None:
     assert_refused(COMPOSE[kind])
 
 
+@pytest.mark.slow
 def test_a_large_real_project_is_read() -> None:
     """300 services with 100 inherited variables and an env_file of 200, and a TURN server for both protocols."""
     base = "services:\n  base:\n    image: i\n    environment:\n" + "".join(f"      V{i}: $A\n" for i in range(100))
@@ -259,12 +262,14 @@ def test_a_long_header_is_refused_before_it_is_read() -> None:
     assert stream.tell() < 1 << 20
 
 
+@pytest.mark.slow
 async def test_what_templates_make_is_limited_before_the_daemon_gets_it() -> None:
     chart = archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
     with pytest.raises(ChartError, match="the rendered chart has more than 16 MiB"):
         await render_apart(ChartRequest(archive=chart, values={}, name="r", namespace="default", revision=1))
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.sampled_from(["a", "b", "/", "*", "**", "?", "[a/]"]), min_size=1, max_size=6),
     st.text("ab/", max_size=8),

@@ -29,6 +29,7 @@ PIECES = [
 TEXT = st.lists(st.sampled_from(PIECES), max_size=8).map("".join)
 
 
+@pytest.mark.slow
 @given(TEXT)
 @example("=?utf-8?q?=0D=0ABcc:_x@other.test?=")
 @example("=?utf-8?q?=0A=0Abody?=")
@@ -58,6 +59,7 @@ def test_a_line_is_one_syslog_message(name, text):
     assert re.sub(r"\\(.)", r"\1", found["namespace"]) == name
 
 
+@pytest.mark.slow
 @given(st.dictionaries(TEXT, TEXT | st.lists(TEXT, max_size=2), max_size=3))
 @example({"a": "\x85😀"})
 def test_yaml_reads_back(value):

@@ -236,6 +236,7 @@ def follow_dns_clients(history):
 FOLLOWERS = [follower for name, follower in list(globals().items()) if name.startswith("follow_")]
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 @settings(max_examples=15, deadline=None)
 def test_followers_get_the_results_of_the_whole_state(seed):

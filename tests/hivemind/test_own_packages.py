@@ -11,6 +11,8 @@ import pytest
 from hivemind.own_packages import NAMES
 from tests.support.cluster import clean_environment
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 DAEMON = "import hivemind.node.daemon, consensus.store.state; print(consensus.store.state.__file__)"
 

@@ -102,6 +102,7 @@ async def test_a_restarted_member_returns_with_a_higher_incarnation(kit: Any, au
         assert members[0].members["n1"].meta == b"second life"
 
 
+@pytest.mark.slow
 async def test_changes_are_merged_for_slow_subscribers(kit: Any, autojump_clock: Any) -> None:
     async with kit.open_town() as town:
         first = await town.start("n0", "10.0.0.1")

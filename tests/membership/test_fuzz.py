@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -89,6 +90,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(steps=st.lists(STEPS, max_size=40))
 @settings(suppress_health_check=list(HealthCheck), deadline=None, max_examples=150)
 def test_any_sequence_of_inputs_leaves_a_valid_state(kit: Any, steps: list[Any]) -> None:

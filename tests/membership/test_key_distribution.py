@@ -72,6 +72,7 @@ async def test_a_member_that_missed_a_rotation_gets_the_keys_when_it_joins(kit: 
         assert late.health().fallback_acks == 0, "packets open"
 
 
+@pytest.mark.slow
 async def test_a_member_that_was_cut_off_gets_the_new_keys_when_the_network_heals(
     kit: Any, autojump_clock: Any
 ) -> None:
@@ -131,6 +132,7 @@ async def test_changed_keyrings_are_saved_before_that_is_reported(kit: Any, auto
         assert saved == [OLD, NEW]
 
 
+@pytest.mark.slow
 async def test_subscribers_get_each_event_once_and_slow_ones_only_miss_old_events(
     kit: Any, autojump_clock: Any
 ) -> None:

@@ -27,6 +27,7 @@ class Loopback:
             return await self._members[name].serve_exchange(self._own_name, kind, payload)
 
 
+@pytest.mark.slow
 async def test_four_members_over_udp(kit: Any, tmp_path: Path) -> None:
     members: dict[str, Membership] = {}
     scopes: dict[str, trio.CancelScope] = {}

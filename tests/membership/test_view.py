@@ -57,6 +57,7 @@ class PaperRules:
             self.best[claim.name] = (claim.incarnation, rank)
 
 
+@pytest.mark.slow
 @given(claims=CLAIMS, data=st.data())
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 def test_any_interleaving_of_the_same_claims_converges(kit: Any, claims: list[News], data: Any) -> None:
@@ -75,6 +76,7 @@ def test_any_interleaving_of_the_same_claims_converges(kit: Any, claims: list[Ne
         assert kit.replace(first, state_since_s=0) == kit.replace(second, state_since_s=0)
 
 
+@pytest.mark.slow
 @given(claims=CLAIMS)
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 def test_replay_changes_nothing(kit: Any, claims: list[News]) -> None:
@@ -86,6 +88,7 @@ def test_replay_changes_nothing(kit: Any, claims: list[News]) -> None:
     assert not kit.only(MemberChanged, effects)
 
 
+@pytest.mark.slow
 @given(claims=CLAIMS)
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 def test_a_dead_member_returns_with_a_higher_incarnation(kit: Any, claims: list[News]) -> None:

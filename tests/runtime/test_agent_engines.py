@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 import trio
 
 from consensus.commands import DeleteApp
@@ -25,6 +26,7 @@ SERVER = 'mkdir -p /tmp/w; cd /tmp/w; hostname > index.html; exec busybox httpd 
 FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2, feature_level=LEVEL)
 
 
+@pytest.mark.slow
 async def test_the_life_of_an_app(place: Place) -> None:
     """An app is deployed, killed from outside, adopted by a new daemon without restarts, and deleted completely."""
     async with running(place):
@@ -50,6 +52,7 @@ async def test_the_life_of_an_app(place: Place) -> None:
         assert not await place.engine.list(labels.own_labels(place.cluster_id, NODE))
 
 
+@pytest.mark.slow
 async def test_a_command_check_runs_in_the_container(place: Place) -> None:
     async with running(place) as agent:
         check = HealthCheck(command="test -e /tmp", interval="1s", timeout="60s")
@@ -60,6 +63,7 @@ async def test_a_command_check_runs_in_the_container(place: Place) -> None:
         assert report.history[0].message == ""
 
 
+@pytest.mark.slow
 async def test_a_port_is_probed_from_the_node(place: Place) -> None:
     check = HealthCheck(http=HttpProbe(path="/index.html", status=200), interval="1s")
     async with running(place) as agent:

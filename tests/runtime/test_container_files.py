@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from consensus.commands import DeleteApp
@@ -29,6 +30,7 @@ async def scratch_left(place: Place) -> bool:
     return bool(await place.engine.list_volumes(own))
 
 
+@pytest.mark.slow
 async def test_scratch_directories_and_binds(place: Place, tmp_path: Path) -> None:
     """A scratch directory survives a restart of its container, but not its replica, even if the daemon is away when the
     app is deleted. A path of the node that does not exist yet is awaited, and not created."""
@@ -90,6 +92,7 @@ async def test_a_path_that_the_disk_refuses_fails_only_its_task(place: Place) ->
         await place.until(lambda tasks: any(task.serving for task in tasks))
 
 
+@pytest.mark.slow
 async def test_shared_directories(place: Place) -> None:
     """The containers of a replica share a directory, also in memory, and it outlives a restart of each of them."""
     dot = "." if place.engine.name == "process" else ""

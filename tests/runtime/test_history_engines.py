@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from consensus import commands
@@ -17,6 +18,7 @@ from tests.runtime.local_cluster import NODE
 from tests.runtime.place import Place, all_serving, running, spec_of_web
 
 
+@pytest.mark.slow
 async def test_a_container_leaves_its_figures_and_its_log(place: Place, tmp_path: Path) -> None:
     """The counters come from the kernel, and the log from the engine's own files. The clock jumps from slot to slot."""
     place.kept_logs = KeptLogs(tmp_path / "kept")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from consensus.model.app_spec import Port
@@ -10,6 +11,8 @@ from consensus.model.restart import RestartPolicy
 from consensus.model.task import Health, TaskState
 from runtime.agent import Agent
 from tests.runtime.place import Place, all_serving, running, spec_of_web
+
+pytestmark = pytest.mark.slow
 
 PATIENT = "trap 'cat said; exit 0' TERM; echo up; while :; do sleep 0.05; done"
 SLOW_SERVER = 'mkdir -p www; cd www; echo hello > index.html; sleep 0.5; exec busybox httpd -f -p "${PORT:-8000}"'

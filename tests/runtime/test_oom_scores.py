@@ -34,6 +34,7 @@ PROTECTED = {
 """The sources whose child processes keep the daemon's score, and why."""
 
 
+@pytest.mark.slow
 def test_no_program_inherits_the_protection_by_accident() -> None:
     """If this fails, start the program by `oom_scores.unprotected`, or add its file to `PROTECTED`."""
     inheriting = set()

@@ -61,6 +61,7 @@ async def read_by_sidecar(place: Place, agent: Agent, task: Task) -> str:
             await trio.sleep(0.2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["", "reader", HOLDER])
 async def test_a_sidecar_reaches_the_main_container_after_each_was_killed(place: Place, victim: str) -> None:
     own = labels.own_labels(place.cluster_id, NODE)

@@ -34,6 +34,7 @@ def find_lacking(source: str) -> list[str]:
     return [name for name in names if LACKING.fullmatch(name)]
 
 
+@pytest.mark.slow
 def test_no_source_uses_what_some_builds_lack():
     assert find_lacking("os.pidfd_open(1); from os import memfd_create") == ["memfd_create", "pidfd_open"]
     packages = ("api", "consensus", "hivemind", "membership", "runtime")

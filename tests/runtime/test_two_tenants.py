@@ -367,6 +367,7 @@ def _no_pause_between_questions(monkeypatch):
     monkeypatch.setattr(catch_up, "PAUSE_S", 0.0)
 
 
+@pytest.mark.slow
 def test_no_write_of_a_tenant_changes_what_the_engine_gets_for_others(tmp_path_factory):
     accepted = Counter()
 

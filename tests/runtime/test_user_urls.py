@@ -67,6 +67,7 @@ def port() -> Iterator[int]:
         other.shutdown()
 
 
+@pytest.mark.slow
 async def test_redirects_are_checked_too(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("http_proxy", "all_proxy", "HTTP_PROXY", "ALL_PROXY"):
         monkeypatch.delenv(name, raising=False)

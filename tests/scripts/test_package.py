@@ -11,6 +11,8 @@ import pytest
 from hivemind.installation.program import libraries
 from scripts.copyright import notices
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = Path(__file__).parents[2] / "scripts/package"
 
 

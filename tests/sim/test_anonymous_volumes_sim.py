@@ -376,6 +376,7 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
         assert not world.lost_rows()
 
 
+@pytest.mark.slow
 async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:

@@ -221,6 +221,7 @@ async def _end_all(world: World) -> None:
         await world.propose(c.CreateDeployment(app, Change(image="good"), repair, execute=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("apps", "seed"),
     [

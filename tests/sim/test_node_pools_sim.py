@@ -189,6 +189,7 @@ async def scale(world: World, replicas: int) -> None:
     assert not isinstance(await world.propose(c.ScaleApp("web", replicas)), Refusal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 12))])
 async def test_a_pool_follows_the_load_whatever_fails(seed: int, autojump_clock: trio.testing.MockClock) -> None:
     print(f"seed {seed}")
@@ -209,6 +210,7 @@ async def test_a_pool_follows_the_load_whatever_fails(seed: int, autojump_clock:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_broken_image_does_not_create_machines_for_ever(autojump_clock: trio.testing.MockClock) -> None:
     pool = replace(POOL, min=3)
     async with trio.open_nursery() as nursery:

@@ -93,11 +93,12 @@ async def _change(world: World, number: int) -> None:
             world.raft.new_term()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
     [
-        *range(4),
-        *(pytest.param(seed, marks=pytest.mark.slow if seed < 24 else pytest.mark.soak) for seed in range(4, 40)),
+        *range(24),
+        *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(24, 40)),
     ],
 )
 async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
@@ -106,6 +107,7 @@ async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
     await _converge_after_faults(seed, LEVEL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", range(1, LEVEL))
 async def test_the_state_converges_at_older_feature_levels(level: int, autojump_clock: trio.testing.MockClock) -> None:
     await _converge_after_faults(seed=level, level=level)

@@ -84,6 +84,7 @@ async def _ended(world: World, deployment_id: str, timeout_s: float = 1500.0) ->
     return deployment
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(40), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(40, 80))])
 async def test_every_deployment_ends_despite_random_faults(seed: int, autojump_clock: trio.testing.MockClock) -> None:
     await _deploy_under_faults(seed, LEVEL)
@@ -288,6 +289,7 @@ async def test_a_manual_canary_advances_one_step_per_promotion(autojump_clock: t
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_the_healthy_variant_wins(autojump_clock: trio.testing.MockClock) -> None:
     async with trio.open_nursery() as nursery:
         world = await _world(nursery, 10)

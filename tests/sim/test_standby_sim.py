@@ -65,6 +65,7 @@ async def _let_end(world: World) -> None:
         await trio.sleep(5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(10), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(10, 80))])
 async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
     print(f"seed {seed}")

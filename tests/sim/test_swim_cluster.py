@@ -27,6 +27,7 @@ def test_joins_converge(seed: int) -> None:
     assert took_s < 5
 
 
+@pytest.mark.slow
 @SEEDS
 def test_a_dead_member_is_detected_by_all(seed: int) -> None:
     """Full detection: a probe, the suspicion, and gossip. With 32 members the suspicion lasts 6 s at the
@@ -48,6 +49,7 @@ def test_no_false_death_at_one_percent_loss(seed: int) -> None:
     assert not sim.seen(MemberState.SUSPECT), f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_no_false_death_on_an_awful_network_without_streams() -> None:
     """There are suspicions, but they are refuted (SWIM §4.2)."""
     config = lan().__class__(fallback_probe=False)
@@ -58,6 +60,7 @@ def test_no_false_death_on_an_awful_network_without_streams() -> None:
     assert not sim.seen(MemberState.DEAD)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_a_partition_heals(seed: int) -> None:
     """The partition lasts longer than `gossip_to_dead_s`, so only an attempt to reconnect can heal it."""
@@ -104,6 +107,7 @@ def test_a_paused_member_refutes(seed: int) -> None:
     assert sim.hosts["n3"].swim.own.incarnation > 1, f"seed {seed}"
 
 
+@pytest.mark.slow
 @SEEDS
 def test_a_member_paused_for_a_minute_comes_back(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
@@ -115,6 +119,7 @@ def test_a_member_paused_for_a_minute_comes_back(seed: int) -> None:
     assert {sighting.subject for sighting in sim.seen(MemberState.DEAD)} == {"n3"}, f"seed {seed}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("towards", ["from", "to"])
 def test_a_one_way_udp_cut_leads_to_no_suspicion_while_streams_work(towards: str) -> None:
     """n1 loses all datagrams in one direction, to or from all others."""
@@ -128,6 +133,7 @@ def test_a_one_way_udp_cut_leads_to_no_suspicion_while_streams_work(towards: str
     assert not sim.seen(MemberState.SUSPECT)
 
 
+@pytest.mark.slow
 @SEEDS
 def test_a_member_that_leaves_is_not_reported_dead(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
@@ -200,6 +206,7 @@ def test_meta_and_vitals_reach_all_members(seed: int) -> None:
     assert sim.run_until(all_know, within_s=5) < 5
 
 
+@pytest.mark.slow
 def test_load_per_member_does_not_grow_with_the_cluster() -> None:
     """SWIM §3: one ping and one ack per member and period, in clusters of any size."""
     per_member = []
@@ -231,6 +238,7 @@ def test_steady_vitals_add_few_packets_and_stay_fresh(count, period_s):
     assert sum(lag > 1 for lag in lags) < len(lags) / 20
 
 
+@pytest.mark.slow
 def test_a_seed_reproduces_a_run() -> None:
     def history() -> Any:
         sim = Simulation(lan(), seed=8, quality=AWFUL)

@@ -57,19 +57,23 @@ def test_the_fast_configuration_detects_deaths_sooner_without_false_ones(seeds: 
     assert not any(run.false_deaths for run in runs)
 
 
+@pytest.mark.slow
 def test_the_load_matches_the_swim_paper() -> None:
     """SWIM §5: two messages per member and period, in clusters of any size."""
     assert "2.00" in experiments.swim_figures(members=40, seeds=range(1, 4))
 
 
+@pytest.mark.slow
 def test_joins_through_one_seed_converge_within_a_second() -> None:
     assert "all see all after p50 0." in experiments.joins(members=32, seeds=range(1, 4))
 
 
+@pytest.mark.slow
 def test_churn_causes_no_false_deaths() -> None:
     assert " 0 false deaths" in experiments.churn(members=20, seed=1, duration_s=60, every_s=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_user_events_reach_each_member_once(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=experiments.LAN_QUALITY)
@@ -84,6 +88,7 @@ def test_user_events_reach_each_member_once(seed: int) -> None:
     assert len({(event.observer, event.event.payload) for event in sim.recorder.events}) == 20 * 24, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_estimated_distances_match_the_network() -> None:
     """All links take 2±1 ms one way, so every round trip takes about 4 ms."""
     sim = Simulation(lan(), seed=1, quality=experiments.LAN_QUALITY)
@@ -94,6 +99,7 @@ def test_estimated_distances_match_the_network() -> None:
     assert percentile([estimate_s or 0 for estimate_s in estimates_s], 0.5) == pytest.approx(0.004, rel=0.25)
 
 
+@pytest.mark.slow
 def test_drifting_clocks_cause_no_suspicions() -> None:
     """The clocks are wrong by 1 %, a thousand times as much as real ones."""
     sim = Simulation(lan(), seed=1, quality=experiments.LAN_QUALITY, clock_drift=0.01)
@@ -102,6 +108,7 @@ def test_drifting_clocks_cause_no_suspicions() -> None:
     assert not sim.seen(MemberState.SUSPECT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_the_core_withstands_the_fuzzer(seed: int) -> None:
     fuzzer = Fuzzer(seed)
@@ -109,6 +116,7 @@ def test_the_core_withstands_the_fuzzer(seed: int) -> None:
         fuzzer.step()
 
 
+@pytest.mark.slow
 def test_the_command_line_writes_reproducible_traces(tmp_path: Path) -> None:
     traces = []
     for name in ("one", "two"):

@@ -27,6 +27,8 @@ from runtime.volumes.backups.names import backup_name, backups_of, expired
 from runtime.volumes.results import VolumeError, VolumeNotHere
 from tests.runtime.volumes.hosts import Host, World, copies_on
 
+pytestmark = pytest.mark.slow
+
 # Node `a` with volume `b-c` and node `a-b` with volume `c` once had the same name on an engine.
 VOLUMES = ("c", "b-c", "shop/c")
 Rows = frozenset[str]

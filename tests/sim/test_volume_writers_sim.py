@@ -119,6 +119,7 @@ async def _repair_all(world: World) -> None:
         await world.propose(c.CreateDeployment(app, Change(image="good"), RollingUpdate(), execute=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 100))])
 async def test_a_volume_never_has_two_writers(seed: int, autojump_clock: trio.testing.MockClock) -> None:
     print(f"seed {seed}")

@@ -15,6 +15,7 @@ from tests.support.cluster import Cluster
 FAKE = (sys.executable, str(Path(__file__).with_name("fake_hivemind.py")))
 
 
+@pytest.mark.slow
 def test_a_cluster_survives_a_killed_node_and_ends_all_of_its_processes(tmp_path: Path) -> None:
     with Cluster(data_dir=tmp_path, program=FAKE, timeout_s=60) as cluster:
         names = {node.name for node in cluster.nodes}
@@ -40,6 +41,7 @@ def test_the_log_of_a_failed_node_is_in_the_error(tmp_path: Path, monkeypatch: p
     cluster.stop()
 
 
+@pytest.mark.slow
 def test_the_fixture_starts_clusters(cluster: Callable[..., Cluster]) -> None:
     started = cluster(nodes=1, program=FAKE, timeout_s=60)
     assert started.node(1).is_running()

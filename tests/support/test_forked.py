@@ -16,6 +16,7 @@ from tests.support.addresses import refusing_server
 HIVEMIND = [sys.executable, "-m", "hivemind"]
 
 
+@pytest.mark.slow
 def test_output_and_status_equal_those_of_an_executed_program() -> None:
     with refusing_server() as server:
         for words in (["--no-such-option"], ["node", "ls", "--server", f"http://{server}"]):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from msgspec import Struct
 
 from api.catalog import all_routes
@@ -16,6 +17,7 @@ from scripts.clients.go_operations import go_operation_files
 from scripts.clients.python_operations import python_operation_files
 
 
+@pytest.mark.slow
 def test_the_generated_files_are_current() -> None:
     assert not outdated(generated()), f"run `{COMMAND}`"
 

@@ -47,6 +47,7 @@ def found() -> dict[tuple[str, str], set[str]]:
     }
 
 
+@pytest.mark.slow
 def test_every_deletion_is_justified() -> None:
     missing = [
         f"{file}: {function} ({', '.join(sorted(calls))})"
@@ -56,6 +57,7 @@ def test_every_deletion_is_justified() -> None:
     assert not missing, f"say in tests/tidy/{ENTRIES.name} why these may delete or overwrite:\n" + "\n".join(missing)
 
 
+@pytest.mark.slow
 def test_no_entry_is_outdated() -> None:
     stale = [f"{file}: {function}" for file, function in entered() if (file, function) not in found()]
     assert not stale, f"remove from tests/tidy/{ENTRIES.name}:\n" + "\n".join(stale)

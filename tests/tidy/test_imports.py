@@ -6,6 +6,8 @@ import ast
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+import pytest
+
 from tests.tidy.sources import PACKAGES, ROOT, source
 
 
@@ -48,6 +50,7 @@ def circle(graph: Mapping[str, Iterable[str]]) -> list[str]:
     return []
 
 
+@pytest.mark.slow
 def test_modules_import_each_other_in_one_direction() -> None:
     paths = {module_name(path): path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
     graph = {module: sorted(imports(path, module, paths.keys())) for module, path in sorted(paths.items())}

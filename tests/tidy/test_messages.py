@@ -71,6 +71,7 @@ def list_parsers(tree: ast.AST) -> Iterator[int]:
             yield node.lineno
 
 
+@pytest.mark.slow
 def test_no_code_parses_a_message() -> None:
     modules = (each for each in sources(*PACKAGES) if "message" in each.text and not each.name.startswith(NOT_OURS))
     found = {each.name: list(list_parsers(ast.parse(each.text))) for each in modules}

@@ -65,12 +65,14 @@ FILES = {
 Routes = Iterable[Route[Any]]
 
 
+@pytest.mark.slow
 def test_the_structs_are_those_of_the_openapi_document() -> None:
     components = build(all_routes(), version="0")["components"]["schemas"]
     names = [name.rpartition(".")[2].rpartition("_")[2] for name in components]
     assert {kind.__name__ for kind in uses(all_routes())} <= {*names, *components}
 
 
+@pytest.mark.slow
 def test_no_client_lacks_a_field() -> None:
     gaps = [*go_gaps(all_routes()), *python_gaps(all_routes())]
     assert sorted(gaps) == sorted(name for name in EXCEPTIONS if not name.startswith("GraphQL")), f"run `{COMMAND}`"
@@ -81,6 +83,7 @@ def test_the_details_of_an_app_have_every_field_of_its_spec() -> None:
     assert not names_in(AppSpec) - names_in(AppDetail), "api/views/app.py: add it to AppDetail and app_detail"
 
 
+@pytest.mark.slow
 def test_a_field_that_only_a_spec_has_is_found() -> None:
     extended = msgspec.defstruct("JobSpec", [("lasers", int, 0)], bases=(JobSpec,), frozen=True, kw_only=True)
     routes = [

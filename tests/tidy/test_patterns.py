@@ -6,6 +6,8 @@ The patterns of fields are checked for each request, since stored values must de
 import ast
 import re
 
+import pytest
+
 from tests.tidy.sources import called, sources
 
 STORED = {"consensus/model/quantity.py"}
@@ -24,6 +26,7 @@ def find_loose(text: str) -> list[int]:
     return [call.lineno for call in calls if called(call).startswith("re.") and is_loose(call)]
 
 
+@pytest.mark.slow
 def test_no_pattern_is_loose() -> None:
     assert find_loose('re.match("a$", x)\nre.compile(r"\\d")\nre.compile(r"[$]\\$\\Z")') == [1, 2]
     files = (each for each in sources("api", "consensus", "membership") if "import re\n" in each.text)

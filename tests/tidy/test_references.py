@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.tidy.sources import PACKAGES, ROOT, lines
 
 PAGES = (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "hivemind" / "docs").glob("*.md")))
@@ -14,6 +16,7 @@ _TICKET = re.compile(r"\b(?:issues?|bars?) #?\d", re.IGNORECASE)
 _PAGE = re.compile(r"[\w./-]+\.md\b")
 
 
+@pytest.mark.slow
 def test_python_files_cite_no_tickets_and_only_pages_of_the_repository() -> None:
     pages = OTHER_PROJECTS | {path.name for path in PAGES}
     found = [

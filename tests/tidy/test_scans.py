@@ -7,6 +7,8 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("consensus/apply", "consensus/queries", "api")
 BIG = {
@@ -63,6 +65,7 @@ def list_scanning(source: str) -> Iterator[str]:
             yield ast.unparse(top.targets[0]) if isinstance(top, ast.Assign) else getattr(top, "name", "")
 
 
+@pytest.mark.slow
 def test_only_the_listed_functions_loop_over_big_tables() -> None:
     paths = (path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
     found = {f"{path.relative_to(ROOT)}:{name}" for path in paths for name in list_scanning(path.read_text())}

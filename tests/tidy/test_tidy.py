@@ -30,12 +30,14 @@ MAY_SLEEP = (
 UNFINISHED = ("TO" + "DO", "FIX" + "ME", "NotImplemented" + "Error")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", UNFINISHED)
 def test_nothing_is_left_for_later(word: str) -> None:
     found = [place for place, line in lines(*PACKAGES, "scripts", "tests") if word in line]
     assert not found, f"{word}: " + ", ".join(found)
 
 
+@pytest.mark.slow
 def test_tar_archives_need_no_newer_python_than_that_of_debian_12() -> None:
     """Python 3.11.4 added filters and `TarInfo.replace`; Debian 12 has 3.11.2."""
     newer = re.compile(r"\btarfile\.(tar|data|fully_trusted)_filter|\bextract(all)?\(.*filter=|\.replace\(.*, deep=")
@@ -43,6 +45,7 @@ def test_tar_archives_need_no_newer_python_than_that_of_debian_12() -> None:
     assert not found, ", ".join(found)
 
 
+@pytest.mark.slow
 def test_no_error_is_swallowed() -> None:
     found = [f"{source.name}:{line}" for source in sources(*PACKAGES, "scripts", "tests") for line in source.swallowing]
     assert not found, ", ".join(found)

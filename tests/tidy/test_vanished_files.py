@@ -116,6 +116,7 @@ def find_functions(code: str) -> Iterator[Function]:
     return (node for node in ast.walk(ast.parse(code)) if isinstance(node, Function))
 
 
+@pytest.mark.slow
 def test_no_listing_fails_because_an_entry_has_vanished() -> None:
     pattern = re.compile(rf"\b(rglob|{'|'.join(LISTING)})\(")
     found = {

@@ -25,6 +25,7 @@ def list_unguarded(tree: ast.AST) -> Iterator[int]:
                 yield node.lineno
 
 
+@pytest.mark.slow
 def test_no_call_fails_because_its_process_has_ended() -> None:
     calling = (each for each in sources(*PACKAGES) if any(call in each.text for call in ERRORS_BY_CALL))
     assert [f"{each.name}:{line}" for each in calling for line in list_unguarded(ast.parse(each.text))] == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import time
 
+import pytest
 import trio
 
 from api.auth.passwords import MAX_WAITING, Argon2Hasher, hash_password, verify_password
@@ -22,6 +23,7 @@ async def test_a_hash_is_argon2id_and_verifies() -> None:
     assert not verify_password("not a hash", "x")
 
 
+@pytest.mark.slow
 async def test_checking_passwords_does_not_block_the_event_loop() -> None:
     hasher, hashed, longest_s = Argon2Hasher(), hash_password("x"), 0.0
 
@@ -41,6 +43,7 @@ async def test_checking_passwords_does_not_block_the_event_loop() -> None:
     assert longest_s < 0.02
 
 
+@pytest.mark.slow
 async def test_checks_beyond_the_queue_limit_are_refused_as_unavailable() -> None:
     hasher, hashed, refused = Argon2Hasher(at_once=1), hash_password("x"), 0
 

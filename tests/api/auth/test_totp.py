@@ -19,6 +19,7 @@ def test_a_code_counts_for_three_steps(time_s: int, code: str) -> None:
     assert found == [time_s // 30] * 3 + [None]
 
 
+@pytest.mark.slow
 @given(st.text().filter(lambda text: sum(map(str.isdigit, text)) != 6))
 def test_other_text_is_no_code(text: str) -> None:
     assert totp.find_step(SECRET, text, 59) is None

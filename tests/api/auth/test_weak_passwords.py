@@ -36,6 +36,7 @@ def test_no_kind_of_character_is_required(password: str) -> None:
     assert find_weakness(password, "margarete") is None
 
 
+@pytest.mark.slow
 @given(st.text(max_size=256), st.text(min_size=1, max_size=63))
 def test_any_text_gets_a_verdict(password: str, username: str) -> None:
     weakness = find_weakness(password, username)

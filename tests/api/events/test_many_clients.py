@@ -100,6 +100,7 @@ async def address(world: Any) -> AsyncIterator[tuple[str, int]]:
         shutdown.set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crowd", CROWDS, ids=lambda crowd: f"{crowd.clients}x{crowd.events}")
 async def test_each_client_gets_every_event_once_and_stalled_clients_are_disconnected(
     world: Any, address: tuple[str, int], crowd: Crowd, clock: trio.testing.MockClock

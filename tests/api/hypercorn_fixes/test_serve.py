@@ -53,6 +53,7 @@ async def serving(app: Any, config: ServeConfig = QUICK) -> AsyncIterator[Server
             await server.ended.wait()
 
 
+@pytest.mark.slow
 async def test_a_large_upload_is_received_only_as_fast_as_the_app_reads(world: Any) -> None:
     """Unread data stays on the client's side."""
     size = 40 * 1024 * 1024
@@ -190,6 +191,7 @@ async def test_an_idle_connection_makes_room_for_a_new_one(world: Any) -> None:
                     assert await Reader(refused).to_end() == b""
 
 
+@pytest.mark.slow
 async def test_a_silent_connection_is_closed_and_a_slow_head_is_answered_408(world: Any) -> None:
     """Slowloris: a client that sends one byte at a time cannot hold a connection."""
     async with serving(world.app) as server:
@@ -240,6 +242,7 @@ async def test_limits_of_head_and_body(make_world: Any) -> None:
                 assert (await reader.answer())[0] == 200
 
 
+@pytest.mark.slow
 async def test_a_huge_refused_body_is_discarded_without_buffering(world: Any) -> None:
     auth = await world.login()
     before = resident_bytes()
@@ -298,6 +301,7 @@ async def test_malformed_requests_get_an_error_and_the_server_keeps_working(worl
                 assert (await Reader(stream).answer())[0] == 200
 
 
+@pytest.mark.slow
 async def test_a_client_that_stops_reading_is_disconnected_and_does_not_block_the_shutdown(world: Any) -> None:
     """The response is larger than the socket buffers, and the client reads nothing."""
     auth = await world.login()
@@ -352,6 +356,7 @@ async def test_shutdown_ends_streams_with_a_reason(world: Any) -> None:
             assert b"closed, going away" in await reader.to_end()
 
 
+@pytest.mark.slow
 async def test_a_connection_serves_more_than_1000_requests(world: Any) -> None:
     """hypercorn closes a connection after 1000 requests without announcing it to the client."""
     async with serving(world.app, ServeConfig()) as server, await server.connect() as stream:
@@ -434,6 +439,7 @@ async def test_disconnected_clients_leave_no_streams_open(world: Any) -> None:
         await poll(lambda: world.app.closing.waiting == 0)
 
 
+@pytest.mark.slow
 async def test_empty_binary_websocket_messages_are_accepted(world: Any) -> None:
     auth = await world.login()
     key = base64.b64encode(bytes(16)).decode()

@@ -31,6 +31,7 @@ def create(address, **fields):
     return c.CreateAddress(FloatingAddress(address=address, **fields))
 
 
+@pytest.mark.slow
 @given(st.ip_addresses().map(str) | st.text(max_size=20))
 def test_a_parsed_address_is_valid_and_parses_to_itself(text):
     try:

@@ -3,6 +3,8 @@ block the event loop. The leader proposes the others in further entries."""
 
 from __future__ import annotations
 
+import pytest
+
 from consensus import commands as c
 from consensus.apply.app import TASKS_AT_ONCE
 from consensus.outcomes import Deployed, Scaled
@@ -31,6 +33,7 @@ def wanted(feed: Feed) -> list[int]:
     return sorted(task.slot for task in feed.tasks() if task.wanted)
 
 
+@pytest.mark.slow
 def test_many_replicas_are_created_scaled_and_deleted_in_slices() -> None:
     feed = Feed()
     feed.add_nodes(1)

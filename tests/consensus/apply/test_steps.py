@@ -52,6 +52,7 @@ def test_the_replicas_of_each_revision_at_each_step(
     assert _shares(feed, deployment_id) == expected
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 100), min_size=1, max_size=8), st.integers(0, 40))
 def test_every_variant_and_the_old_revision_have_a_replica_if_possible(percentages: list[int], more: int) -> None:
     strategy = _variants(*(max(1, percent // len(percentages)) for percent in percentages))

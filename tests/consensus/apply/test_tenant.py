@@ -179,6 +179,7 @@ def test_a_tenant_with_content_is_not_deleted() -> None:
     assert feed.state.find_tenant("shop") is None
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(20, 120))
 @settings(max_examples=100, deadline=None)
 def test_no_accepted_growth_exceeds_a_quota(seed: int, steps: int) -> None:

@@ -255,6 +255,7 @@ STEPS = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.lists(STEPS, max_size=14))
 def test_no_history_deletes_a_snapshot_that_a_person_took_or_mounts(steps):

@@ -30,6 +30,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
         return import_module("consensus.model.findings")
 
 
+@pytest.mark.slow
 @given(st.sampled_from(BEGINNINGS), st.lists(st.sampled_from(PIECES), max_size=7), st.sampled_from([2, 80, 9005]))
 @settings(max_examples=400)
 def test_a_status_without_findings_is_judged_as_in_the_release(released, beginning, pieces, port):

@@ -42,6 +42,7 @@ def test_a_skipped_or_repeated_hour_is_due_once() -> None:
     assert next_due_s("30 2 * * *", "Europe/Berlin", autumn) == at("2026-10-26T01:30")
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(["*/5 * * * *", "0 3 * * *", "15,45 2 * * SUN", "*/20 * * * * *", "@hourly", "30 2 L * *"]),
     st.sampled_from(["UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe"]),

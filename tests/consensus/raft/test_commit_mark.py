@@ -42,6 +42,7 @@ async def stop_all(cluster) -> None:
         await member.kill()
 
 
+@pytest.mark.slow
 async def test_a_lone_node_applies_committed_entries_and_not_its_own_tail(cluster):
     leader = await write(cluster)
     name = leader.node_id
@@ -56,6 +57,7 @@ async def test_a_lone_node_applies_committed_entries_and_not_its_own_tail(cluste
         await member.kill()
 
 
+@pytest.mark.slow
 async def test_the_mark_follows_while_the_node_runs(cluster):
     """A power cut leaves no time to write it."""
     leader = await write(cluster)
@@ -63,6 +65,7 @@ async def test_the_mark_follows_while_the_node_runs(cluster):
         await wait_marked(cluster.path / name, leader.commit_index)
 
 
+@pytest.mark.slow
 async def test_a_mark_that_does_not_fit_the_log_is_ignored(cluster):
     await write(cluster)
     await stop_all(cluster)

@@ -49,6 +49,7 @@ async def _snapshot_made(folder: Path, segments: int | None = None) -> None:
             await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", DAMAGES)
 async def test_alone(cluster, kind):
     node = await cluster.found("a")
@@ -74,6 +75,7 @@ async def test_alone(cluster, kind):
     assert node.term > votes.term, "it leads a new term, since it had voted in the old one"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kind", ["last page zeroed", "torn write at the end", "middle segment missing", "snapshot missing", "votes missing"]
 )
@@ -102,6 +104,7 @@ async def test_one_of_three(cluster, kind):
     assert cluster[name].fsm.entries == _entries(COUNT)
 
 
+@pytest.mark.slow
 def test_a_power_cut_during_a_batch_loses_no_acknowledged_entry(tmp_path):
     """Any prefix of the writes after the last sync may be on disk, and everything before that sync is."""
     rng = random.Random(3)

@@ -143,6 +143,7 @@ async def test_the_loop_does_not_block_soon_after_a_slow_flush(cluster, monkeypa
     assert waits == [False], "the first was slow, and the others are not waited for"
 
 
+@pytest.mark.slow
 async def test_a_full_disk_stops_leading_and_recovers(cluster, monkeypatch):
     import consensus.raft.journal_segments as module
     from consensus.raft import OutcomeUnknown, StorageFull

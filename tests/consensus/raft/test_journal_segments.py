@@ -75,6 +75,7 @@ def no_syncs(monkeypatch):
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: None)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=PER_CASE)
 @given(operations=OPERATIONS, data=st.data())
 def test_a_crash_leaves_a_prefix_with_everything_synced(no_syncs, tmp_path_factory, operations, data):
@@ -126,6 +127,7 @@ def test_a_crash_leaves_a_prefix_with_everything_synced(no_syncs, tmp_path_facto
     assert read(folder) == found
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None, suppress_health_check=PER_CASE)
 @given(number=st.integers(0, 50), kind=st.sampled_from(["flip", "truncate", "zero", "missing"]), data=st.data())
 def test_any_damage_to_any_segment_is_refused_or_costs_nothing(no_syncs, whole, tmp_path_factory, number, kind, data):

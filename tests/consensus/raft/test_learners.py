@@ -16,6 +16,7 @@ def config():
     )
 
 
+@pytest.mark.slow
 async def test_learner_catches_up_by_snapshot_and_follows(cluster):
     founder = await cluster.found("a")
     await cluster.leader()
@@ -53,6 +54,7 @@ async def test_promotion_keeps_the_state_machine_running(cluster):
     assert learner.voters == ("a", "b")
 
 
+@pytest.mark.slow
 async def test_a_removed_voter_learns_of_its_removal_and_becomes_a_learner(cluster):
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
@@ -66,6 +68,7 @@ async def test_a_removed_voter_learns_of_its_removal_and_becomes_a_learner(clust
     assert leader.is_leader, "a removed voter does not campaign"
 
 
+@pytest.mark.slow
 async def test_leader_can_remove_itself(cluster):
     await cluster.grow("a", "b", "c")
     old = await cluster.leader()
@@ -77,6 +80,7 @@ async def test_leader_can_remove_itself(cluster):
     await cluster.settle()
 
 
+@pytest.mark.slow
 async def test_a_node_that_does_not_answer_is_not_caught_up(cluster, config):
     """If it became a voter, the cluster would have no quorum until it returned."""
     founder = await cluster.found("a")
@@ -92,6 +96,7 @@ async def test_a_node_that_does_not_answer_is_not_caught_up(cluster, config):
         await founder.wait_caught_up("b")
 
 
+@pytest.mark.slow
 async def test_one_change_at_a_time(cluster):
     """In stock PySyncObj the check is dead code, and two simultaneous changes can lead to two leaders."""
     await cluster.grow("a", "b", "c")
@@ -117,6 +122,7 @@ async def test_one_change_at_a_time(cluster):
         await leader.add_voter("a", timeout_s=30)
 
 
+@pytest.mark.slow
 async def test_a_learner_finds_the_voters_that_replaced_all_known_ones(cluster):
     await cluster.grow("a", "b")
     await cluster.join("x", ["a"])
@@ -136,6 +142,7 @@ async def test_a_learner_finds_the_voters_that_replaced_all_known_ones(cluster):
     assert learner.voters == ("b",)
 
 
+@pytest.mark.slow
 async def test_transfer_needs_no_timeout_and_loses_nothing(cluster, patient_config):
     cluster.config = patient_config
     await cluster.grow("a", "b", "c")

@@ -18,6 +18,7 @@ async def test_founder_leads_without_a_timeout(cluster, patient_config):
     assert applied.index == node.applied_index
 
 
+@pytest.mark.slow
 async def test_three_nodes_replicate(cluster):
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
@@ -29,6 +30,7 @@ async def test_three_nodes_replicate(cluster):
         assert member.node.voters == ("a", "b", "c")
 
 
+@pytest.mark.slow
 async def test_entries_that_are_proposed_together_each_get_their_outcome(cluster):
     cluster.config = msgspec.structs.replace(cluster.config, queue_entries_max=3)
     await cluster.grow("a", "b", "c")
@@ -56,6 +58,7 @@ async def test_entries_that_are_proposed_together_are_not_applied_without_a_quor
     assert cluster[leader.node_id].fsm.entries == []
 
 
+@pytest.mark.slow
 async def test_follower_refuses_and_names_the_leader(cluster):
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
@@ -65,6 +68,7 @@ async def test_follower_refuses_and_names_the_leader(cluster):
     assert refused.value.leader_id == leader.node_id
 
 
+@pytest.mark.slow
 async def test_kill_leader_then_restart_all(cluster):
     await cluster.grow("a", "b", "c")
     first = await cluster.leader()

@@ -15,6 +15,7 @@ def config() -> RaftConfig:
     return RaftConfig()
 
 
+@pytest.mark.slow
 async def test_a_lost_quorum_is_recovered_from_one_node(cluster):
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()

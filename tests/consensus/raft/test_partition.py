@@ -7,6 +7,8 @@ import trio
 
 from consensus.raft import BarrierFailed, NotLeader, OutcomeUnknown
 
+pytestmark = pytest.mark.slow
+
 
 async def test_partitioned_leader_steps_down_and_loses_nothing(cluster):
     await cluster.grow("a", "b", "c")

@@ -37,6 +37,7 @@ async def test_an_exported_state_is_that_of_one_index(cluster, tmp_path):
     assert b"later" not in bytes(found.state)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [0, 5])
 async def test_a_wrong_state_is_replaced_while_the_log_continues(cluster, more):
     leader = await filled(cluster, "a", "b", "c")
@@ -62,6 +63,7 @@ async def test_a_wrong_state_is_replaced_while_the_log_continues(cluster, more):
     assert not list((cluster.path / wrong.node_id).glob("snapshot.replacing*"))
 
 
+@pytest.mark.slow
 async def test_a_state_that_is_too_old_or_damaged_changes_nothing(cluster, tmp_path):
     leader = await filled(cluster, "a", "b", "c")
     await leader.export_state(tmp_path / "old")

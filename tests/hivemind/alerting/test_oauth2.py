@@ -86,6 +86,7 @@ def microsoft(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Micro
         tokens.shutdown()
 
 
+@pytest.mark.slow
 async def test_mail_is_sent_with_a_token(microsoft: Microsoft) -> None:
     own = senders(login=SECRET)
     assert await own.test(microsoft.make_receiver()) == ""

@@ -123,6 +123,7 @@ def test_every_kind_of_alert_has_a_short_title_of_its_own() -> None:
     assert (len(titles), max(map(len, titles)) <= 60) == (len(AlertKind), True)
 
 
+@pytest.mark.slow
 async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
     own = senders(url=f"{target.url}/t0ken", bot="123:t0-ken", login="tk_abc")
     for kind, fields in {

@@ -72,6 +72,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     server.socket.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "addresses",
     [{"A": "127.0.0.1"}, {"A": "127.0.0.1", "AAAA": "::1"}, {"A": "127.0.0.2", "AAAA": "::ffff:127.0.0.1"}],

@@ -82,6 +82,7 @@ ALL = [faults for size in (1, 2) for faults in combinations(FAULTS, size)]
 PAIRS = [pytest.param(faults, marks=pytest.mark.soak) for faults in ALL if faults not in QUICK]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("faults", QUICK + PAIRS, ids=", ".join)
 async def test_sixty_days_of_faults_exceed_no_limit_and_leave_no_harm(
     autojump_clock: Any, monkeypatch: Any, faults: Any

@@ -195,6 +195,7 @@ async def test_an_acme_server_of_ones_own_signs_addresses(tmp_path: Path) -> Non
         assert issued.domains == ("10.0.0.5",)
 
 
+@pytest.mark.slow
 async def test_names_that_no_public_ca_signs_get_a_certificate_of_the_cluster() -> None:
     world = World()
     world.deploy("shop.test", "10.0.0.1")
@@ -253,6 +254,7 @@ class LimitedServer:
         self.url = f"http://127.0.0.1:{self.listener.server_port}/"
 
 
+@pytest.mark.slow
 async def test_the_pause_that_a_busy_server_asks_for_is_kept() -> None:
     server, world = LimitedServer(), World()
     with server.listener:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+import pytest
 import trio
 from msgspec.structs import replace
 
@@ -14,6 +15,7 @@ from runtime.registry.messages import RegistryAnswer, RegistryRequest
 from tests.consensus.making import Feed, facts
 
 
+@pytest.mark.slow
 async def test_a_node_whose_proxy_starts_late_is_waited_for() -> None:
     feed, seen = Feed(), list[str]()
     for number in (1, 2):

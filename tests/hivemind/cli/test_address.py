@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
+
 from runtime.addresses.services import AddressStatus, ProbeResult
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
@@ -30,6 +32,7 @@ async def test_a_used_address_is_a_conflict(world: Any, hivemind: Hivemind) -> N
     assert (refused.exit_code, "02:00:00:00:00:07" in refused.stderr) == (7, True)
 
 
+@pytest.mark.slow
 async def test_an_address_that_no_node_takes_fails_unless_detached(world: Any, hivemind: Hivemind) -> None:
     world.addresses.statuses["node-1"] = {"10.0.0.50": AddressStatus(problem="eth0 is down")}
     failed = await hivemind("address", "create", "10.0.0.50", "--timeout", "0.5")

@@ -7,6 +7,7 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
@@ -28,6 +29,7 @@ def test_files_of_other_commands(tmp_path: Path) -> None:
         assert (result.exit_code, f"`hivemind {command} -f {file}`" in result.output) == (2, True), result.output
 
 
+@pytest.mark.slow
 def test_manifests_at_a_url(tmp_path: Path) -> None:
     (tmp_path / "list.yaml").write_text("[1]")
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(tmp_path))) as server:

@@ -211,6 +211,7 @@ print(json.dumps(said))
 """
 
 
+@pytest.mark.slow
 def test_the_confinement_holds_where_no_field_is_checked(tmp_path):
     lay_out(tmp_path, DEEP_CASES)
     (tmp_path / "scratch").mkdir()

@@ -23,6 +23,7 @@ async def world() -> World:
     return made
 
 
+@pytest.mark.slow
 async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
     admin = Client(world, await world.login())
     await admin.send("POST", "/security/secrets/create", {"name": "shop/token", "value": "t"})
@@ -78,6 +79,7 @@ async def test_lists_show_the_commit_and_the_drift(world: Any, hivemind: Any) ->
     assert "follows no repository" in (await hivemind("stack", "history", "shop")).stderr
 
 
+@pytest.mark.slow
 async def test_a_repeated_deploy_says_that_it_has_ended_the_earlier_webhook(hivemind: Any) -> None:
     command = (*DEPLOY, "--repository", URL, "--webhook")
     first, second = [await hivemind(*command, HIVEMIND_SERVER="https://hive.test") for _ in range(2)]

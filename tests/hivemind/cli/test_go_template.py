@@ -193,6 +193,7 @@ _JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(_NAMES, _JSON, max_size=6))
 def test_any_document(document: dict[str, Any]) -> None:
     """Kubernetes' names are made of fields that some answers have in another form."""

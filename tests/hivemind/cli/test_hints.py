@@ -44,6 +44,7 @@ def list_hints():
     return hints
 
 
+@pytest.mark.slow
 def test_each_suggested_command_and_flag_exists():
     assert len(list_hints()) > 100
     wrong = []
@@ -57,6 +58,7 @@ def test_each_suggested_command_and_flag_exists():
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.slow
 def test_each_command_about_a_named_row_has_its_namespace():
     named = [(file, hint) for file, hint in list_hints() if NAMESPACED.match(hint) and "<" in hint]
     assert len(named) > 20

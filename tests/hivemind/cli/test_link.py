@@ -84,6 +84,7 @@ def test_the_token_of_a_pinned_cluster_reaches_no_other_node_in_clear(hivemind: 
         assert plain.requests == []
 
 
+@pytest.mark.slow
 def test_an_unknown_https_server_needs_a_person_or_a_fingerprint(
     hivemind: Any, node: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -140,6 +141,7 @@ def test_a_new_cluster_on_loopback_replaces_the_pin(hivemind: Any, node: Server,
     assert hivemind(*STATUS).exit_code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_local", [True, False])
 def test_only_on_loopback_does_wait_go_on_with_a_restored_cluster(
     hivemind: Any, node: Server, tmp_path: Path, request: pytest.FixtureRequest, is_local: bool

@@ -182,6 +182,7 @@ async def test_a_command_reaches_the_row_of_the_namespace(
         assert "namespace=shop" in path or method == "POST" or path.startswith("/api/containers/"), path
 
 
+@pytest.mark.slow
 async def test_a_deploy_waits_for_the_app_of_its_namespace(world: Any, bridge: Bridge, hivemind: Hivemind) -> None:
     await world.deploy("web")
     result = await hivemind("app", "deploy", "--name", "web", "--image", "x", "-n", "shop", "--timeout", "1")
@@ -257,6 +258,7 @@ async def test_a_refusal_to_create_names_the_command_that_changes(hivemind: Hive
         assert (again.exit_code, command in again.output) == (Exit.CONFLICT, True), again.output
 
 
+@pytest.mark.slow
 async def test_what_is_in_another_namespace_is_not_deleted_by_its_bare_name(world: Any, hivemind: Hivemind) -> None:
     """Except by scripts that use the commands of the first version, where names were unique in the whole cluster."""
     await Alike(world, "shop").make()
@@ -333,6 +335,7 @@ async def test_rm_deletes_no_app_in_place_of_its_service(hivemind: Hivemind) -> 
     assert (await hivemind("rm", "web")).exit_code == 0
 
 
+@pytest.mark.slow
 async def test_names_of_docker_compose_are_explained(world: Any, hivemind: Hivemind) -> None:
     await Alike(world, "my-shop").make()
     await world.deploy("web", namespace="my")

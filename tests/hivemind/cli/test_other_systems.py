@@ -147,6 +147,7 @@ def run(*arguments: str, folder: Path, stdin: bytes = b"", **variables: str) -> 
     return subprocess.run(command, cwd=folder, env=environment, input=stdin, capture_output=True, timeout=120)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_no_code_uses_what_the_system_lacks(system: str) -> None:
     code = read_code(system)
@@ -183,6 +184,7 @@ def test_the_search_itself(code: str, on_macos: list[str], on_windows: list[str]
         assert [name for node in walk(ast.parse(code).body, system) for name in find_lacking(node, system)] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_each_module_and_the_help_of_each_command_load(system: str, tmp_path: Path) -> None:
     program = f"""
@@ -213,12 +215,14 @@ def test_a_command_for_nodes_ends_with_one_line(command: str, monkeypatch: pytes
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_a_pipe_on_windows_gets_utf_8(tmp_path: Path) -> None:
     arguments = ("-m", "tests.support.other_systems", "win32", "help", "laptop")
     done = run(*arguments, folder=tmp_path, PYTHONIOENCODING="cp1252")
     assert "…" in done.stdout.decode(), done.stderr
 
 
+@pytest.mark.slow
 def test_text_files_are_read_with_a_named_encoding() -> None:
     """The default of Windows is not UTF-8."""
     found = [

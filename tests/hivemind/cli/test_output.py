@@ -129,6 +129,7 @@ def test_times_on_a_terminal_are_relative(capsys: pytest.CaptureFixture[str], mo
     assert capsys.readouterr().out == "2026-05-04T09:59:59.123Z\n"
 
 
+@pytest.mark.slow
 def test_a_large_table_takes_about_as_long_as_its_json(capsys: pytest.CaptureFixture[str]) -> None:
     """The tables of `rich` took 40 times as long."""
     rows = [{"id": f"v{number}", "about": {"name": "data"}, "used_by": ["web", "db"]} for number in range(5000)]

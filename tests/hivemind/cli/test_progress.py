@@ -38,6 +38,7 @@ class _Waiting:
         return {"status": status, "message": message, **counts}
 
 
+@pytest.mark.slow
 async def test_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = _Waiting()
     with show_bar("starting") as progress:

@@ -171,6 +171,7 @@ def test_a_repository_is_built_when_its_commit_changes(builder: Builder, git: Gi
     assert "wrong" not in failure.value.message
 
 
+@pytest.mark.slow
 def test_nothing_outside_of_a_clone_is_read(builder: Builder, git: GitServer, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM x")
     git.push("One", {"Dockerfile": "FROM x", "ignores/Dockerfile": "FROM x"})

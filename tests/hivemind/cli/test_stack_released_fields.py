@@ -84,6 +84,7 @@ async def deploy(node, file):
     return len(node.bodies)
 
 
+@pytest.mark.slow
 async def test_new_fields_are_sent_only_where_they_say_something_and_left_out_if_refused(node, tmp_path, capsys):
     for source, suffix, mode in product(SOURCES, (":ro", ""), (0o644, 0o664, 0o600)):
         is_writable_file = source in ("./a.conf", "./run.sh") and not suffix

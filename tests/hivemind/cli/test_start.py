@@ -93,6 +93,7 @@ def test_frequent_commands_import_little(command: str, server: str, tmp_path: Pa
     assert len(own - {name.rpartition(".")[0] for name in own}) <= MOST + 2 * (command == "image ls"), sorted(own)
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_an_error_of_one_line(server: str, tmp_path: Path) -> None:
     with Path("/dev/full").open("w") as full:
         environment = {"HIVEMIND_SERVER": server, "HOME": str(tmp_path)}
@@ -101,5 +102,6 @@ def test_a_full_disk_is_an_error_of_one_line(server: str, tmp_path: Path) -> Non
     assert (ended.returncode, ended.stderr) == (1, "hivemind: No space left on device\n")
 
 
+@pytest.mark.slow
 def test_the_summaries_are_those_of_the_commands() -> None:
     assert {name: cli.commands[name].get_short_help_str(1000) for name in SUMMARIES} == SUMMARIES

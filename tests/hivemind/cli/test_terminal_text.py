@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -37,6 +38,7 @@ class Terminal(io.TextIOWrapper):
         return True
 
 
+@pytest.mark.slow
 def test_a_terminal_gets_colours_but_no_other_control_sequence():
     outer, inner = pty.openpty()
     try:

@@ -121,6 +121,7 @@ async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: 
     assert (result.exit_code, text in result.output) == (code, True), result.output
 
 
+@pytest.mark.slow
 async def test_a_move_shows_its_steps_and_can_be_cancelled(world: Any, hivemind: Any, bridge: Any) -> None:
     await world.copy("data", "wal")
     for words in ((), ("node-2", "--cancel")):
@@ -144,6 +145,7 @@ async def test_a_move_shows_its_steps_and_can_be_cancelled(world: Any, hivemind:
     assert world.find_group("data").handover is None
 
 
+@pytest.mark.slow
 async def test_a_drain_that_times_out_names_the_volume_that_is_left(world: Any, hivemind: Any) -> None:
     await world.copy("data")
     group = world.find_group("data")
@@ -153,6 +155,7 @@ async def test_a_drain_that_times_out_names_the_volume_that_is_left(world: Any, 
     assert "1 volume is left on node-1\n  data: volume data stays for now: no room" in drained.stderr
 
 
+@pytest.mark.slow
 async def test_a_drain_waits_until_the_apps_answer_again(world: Any, hivemind: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
 

@@ -263,6 +263,7 @@ def _first(number: int, **wanted: Any) -> Callable[[Any], Any]:
     return work
 
 
+@pytest.mark.slow
 def test_events_go_on_at_the_next_server_where_they_broke_off(run: Callable[..., Any]) -> None:
     servers = Servers(
         _stream(("e.5.0", "container.created", {"id": "c1"})),
@@ -380,6 +381,7 @@ def _complete(answer: Any) -> None:
         answer.__enter__()
 
 
+@pytest.mark.slow
 def test_every_operation_of_the_api_has_a_method() -> None:
     asked = {re.sub(r"var-\w+", "{}", _asked_by(name, signature)) for name, signature in _calls()}
     routes = {route.name for route in all_routes() if not route.path.startswith(TO_COME)}

@@ -96,6 +96,7 @@ async def ask_busy_server():
         return "ended"
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # trio-websocket leaves its socket to the garbage collector.
 def test_a_missing_answer_is_an_error_and_no_hang(monkeypatch):
     monkeypatch.setattr("hivemind.client.exec.CONNECT_TIMEOUT_S", 0.2)

@@ -75,6 +75,7 @@ def attempt(function, *args):
         return type(error)
 
 
+@pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
 @given(answers(), st.sampled_from(["GET", "HEAD"]), st.integers(1, 60), st.integers(0, 40))
 def test_whole_and_cut_answers_are_read_as_by_h11(data: bytes, method: str, size: int, cut: int) -> None:
@@ -128,6 +129,7 @@ def test_a_connection_is_reusable_only_after_a_whole_body() -> None:
 TEXT = st.one_of(st.just("aB"), st.text("aaaB/: \t\r\n\0\v\x7fé", max_size=4))
 
 
+@pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
 @given(st.integers(0, 3), TEXT)
 def test_requests_are_formatted_and_refused_as_by_h11(place: int, text: str) -> None:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import ast
 
+import pytest
+
 from hivemind.client._sync.methods import SyncMethods
 from scripts.sync_client import targets
 
 
+@pytest.mark.slow
 def test_it_is_up_to_date() -> None:
     """But for its format, which is another with another release of ruff."""
     stale = [path.name for path, text in targets().items() if not path.exists() or tree(path.read_text()) != tree(text)]

@@ -58,6 +58,7 @@ def order(**more: object) -> Order:
     return Order(**{"image": DEBIAN, "user_data": "#cloud-config\n", "tags": {"Team": "web"}, **fields})
 
 
+@pytest.mark.slow
 async def test_an_elastic_ip_moves_between_instances(account: Account) -> None:
     driver = account.driver
     first, second = [await driver.create(order(name=name, operation=name)) for name in ("m1", "m2")]
@@ -79,6 +80,7 @@ async def test_an_elastic_ip_moves_between_instances(account: Account) -> None:
     assert obstacles == {first.id: "", second.id: "its instance has the Elastic IP 203.0.113.7, which it would lose"}
 
 
+@pytest.mark.slow
 async def test_a_machine_from_its_order_to_its_end(account: Account) -> None:
     driver = account.driver
     await driver.check()
@@ -108,6 +110,7 @@ async def make(account: Account, action: str, path: str = "", **asked: str) -> s
     return (await account.driver._ask(action, asked)).findtext(f".//{path or 'none'}", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["main", "own", "without a gateway"])
 async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(account: Account, table: str) -> None:
     """Only default subnets give one by themselves. Elsewhere it would be billed, and lead nowhere."""
@@ -135,6 +138,7 @@ async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(accoun
     ]
 
 
+@pytest.mark.slow
 async def test_a_rehearsal_finds_mistakes(account: Account) -> None:
     (subnet, *_) = await account.driver.networks()
     await account.driver.rehearse(order(image="", network=subnet.id, zone=subnet.zone))
@@ -165,6 +169,7 @@ async def test_lists_have_all_pages() -> None:
     assert [(kind.name, kind.cpu_cores) for kind in types] == [("a", 2), ("b", 2), ("c", 2)]
 
 
+@pytest.mark.slow
 async def test_errors_have_the_words_of_the_provider(account: Account) -> None:
     driver = account.driver
     with pytest.raises(CloudRefusal, match="InvalidInstanceType"):

@@ -137,6 +137,7 @@ async def driver(server: Manager) -> AsyncIterator[Azure]:
         yield Azure(provider, api, subscription)
 
 
+@pytest.mark.slow
 async def test_a_machine_from_its_order_to_its_end(
     server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
@@ -179,6 +180,7 @@ async def test_the_image_is_one_that_the_size_boots(
         assert server.machines[size]["properties"]["storageProfile"]["imageReference"]["sku"] == sku
 
 
+@pytest.mark.slow
 async def test_a_role_in_the_group_alone_is_refused_but_finds_its_machines(
     server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
@@ -198,6 +200,7 @@ async def test_a_second_security_group_is_refused(server: Manager) -> None:
             await Azure(provider, api, None).check()
 
 
+@pytest.mark.slow
 async def test_a_rehearsal_finds_mistakes(driver: Azure) -> None:
     await driver.rehearse(order(zone="1", network=SUBNET, firewalls=[f"{NETWORK}/networkSecurityGroups/nodes"]))
     for change, expected in (
@@ -225,6 +228,7 @@ def machine(state: str, code: str = "", message: str = "") -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow
 async def test_refusals_have_azures_words(
     server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:

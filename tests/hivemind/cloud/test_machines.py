@@ -192,6 +192,7 @@ async def test_a_machine_is_not_created_when_its_token_ends_soon(autojump_clock:
     assert len(world.asked) == tries
 
 
+@pytest.mark.slow
 async def test_a_quota_is_reported_and_never_tried_again(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.answers = [(CloudRefusal("AWS: VcpuLimitExceeded: your limit of 5"), False)]

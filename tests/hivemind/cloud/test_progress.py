@@ -44,6 +44,7 @@ def test_the_advertised_address(own: str, seen: str, default: str, expected: str
     assert progress.choose_address(own=own, seen=seen, default=default) == expected
 
 
+@pytest.mark.slow
 def test_the_script_reports_each_stage_and_passes_the_address_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

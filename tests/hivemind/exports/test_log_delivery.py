@@ -60,6 +60,7 @@ async def _write(logs: FakeLogs, seconds: int) -> None:
     logs.end("t1")
 
 
+@pytest.mark.slow
 async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:

@@ -71,6 +71,7 @@ async def _arrived(target: FakeElasticsearch, *messages: str) -> None:
     await wait_until_async(there, 30, f"{messages} among {target.messages}")
 
 
+@pytest.mark.slow
 async def test_lines_of_containers_and_of_the_daemon_arrive_once(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path
 ) -> None:
@@ -122,6 +123,7 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
     assert logs.readers == 0
 
 
+@pytest.mark.slow
 async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
     logs = FakeLogs()
     export = _export(feed, logs, OwnLines(), tmp_path)
@@ -144,6 +146,7 @@ async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: Fak
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "endpoint", ["syslog://host:5l4", "syslog+tcp://[x", "http://[", "http://127.0.0.1:" + "9" * 30]
 )
@@ -168,6 +171,7 @@ async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_exports_may_end_before_they_have_begun(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
     export = _export(feed, FakeLogs(), OwnLines(), tmp_path)
     async with trio.open_nursery() as nursery:

@@ -47,6 +47,7 @@ def test_elasticsearch_gets_a_document_with_a_lasting_id_for_each_line() -> None
     assert documents[3]["log"] == {"level": "error"}
 
 
+@pytest.mark.slow
 @given(
     st.floats(1e9, 4e9),
     st.lists(st.tuples(st.sampled_from(["stdout", "stderr"]), st.integers(0, 5)), min_size=2, max_size=30),

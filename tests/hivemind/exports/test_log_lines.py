@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -20,6 +21,7 @@ def _log(steps: list[int]) -> list[LogLine]:
     return lines
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([0, 0, 0, 1]), min_size=1, max_size=30), st.data())
 def test_a_log_goes_on_after_any_position(steps: list[int], data: st.DataObject) -> None:
     lines = _log(steps)

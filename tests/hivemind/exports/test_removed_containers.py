@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 import trio
 
 from consensus.model.task import Task
@@ -63,6 +64,7 @@ class SlowCourier:
         taken()
 
 
+@pytest.mark.slow
 async def test_the_rest_is_read_after_the_removal(tmp_path: Path) -> None:
     engine, tasks, courier, kept = Engine(), Tasks(), SlowCourier(), KeptLogs(tmp_path / "kept")
     engine.containers["c1"] = container("running")

@@ -118,6 +118,7 @@ def test_a_failed_request_says_why(node: Node) -> None:
     assert [(span.error, span.is_request) for span in node.spans] == [("no", True)]
 
 
+@pytest.mark.slow
 async def test_spans_that_wait_go_to_the_target_of_new_settings(node: Node) -> None:
     node.deploy()
     export = TraceExport(

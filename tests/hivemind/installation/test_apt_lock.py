@@ -34,6 +34,7 @@ def apt_install(machine: Machine, package: str) -> subprocess.CompletedProcess[s
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", ["update", "haproxy", "btrfs-progs"])
 def test_the_install_script_waits_and_says_for_what(tmp_path: Path, word: str) -> None:
     machine = make_locked(tmp_path, word)

@@ -22,6 +22,7 @@ from tests.support.cluster import clean_environment
 TOKEN = "hm1.abc.def"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", [shell for shell in ("dash", "bash", "busybox") if shutil.which(shell)])
 def test_a_dry_run_names_the_steps(shell: str, tmp_path: Path) -> None:
     link = tmp_path / "sh"

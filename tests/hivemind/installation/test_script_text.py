@@ -6,6 +6,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import pytest
 import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
@@ -30,6 +31,7 @@ ADDRESSES = st.text("aZ9._-:,%[] ", min_size=1, max_size=8)
 ODD = st.text("a/&\\'\n;#|", max_size=3)
 
 
+@pytest.mark.slow
 @given(PLAIN, ODD, ADDRESSES, ODD, st.booleans())
 @example("a", "", "[fe80::1%eth0]:7946, b-1.test", "", True)
 @example("a", "&", "a", "", True)

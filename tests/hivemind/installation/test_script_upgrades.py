@@ -6,6 +6,8 @@ import pytest
 
 from tests.hivemind.installation.machines import Machine, pack_program
 
+pytestmark = pytest.mark.slow
+
 FOLDER = "usr/local/lib/hivemind"
 RESTART = "hivemind admin install-service --config /etc/hivemind/config.yaml"
 _WATCHER = """

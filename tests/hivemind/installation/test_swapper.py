@@ -79,6 +79,7 @@ def node(tmp_path, monkeypatch):
     return Node(tmp_path, monkeypatch)
 
 
+@pytest.mark.slow
 async def test_a_checked_program_is_handed_to_the_watcher_once(node):
     swap = await node.swapper.begin(REQUEST)
     assert swap.state is SwapState.TRYING

@@ -69,6 +69,7 @@ def test_one_machine_alone_founds() -> None:
 _EVENTS = st.lists(st.tuples(st.sampled_from(["start", "stop", "ask", "found, and crash first"]), st.integers(0, 4)))
 
 
+@pytest.mark.slow
 @given(machines=st.integers(1, 5), events=_EVENTS, lost=st.randoms(use_true_random=False))
 def test_there_is_never_a_second_cluster_and_finally_one(machines, events, lost) -> None:
     seeds = [(f"m{number}", 1) for number in range(machines)]

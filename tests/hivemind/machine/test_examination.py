@@ -7,6 +7,8 @@ import os
 import socket
 from pathlib import Path
 
+import pytest
+
 from hivemind.node.lockfile import daemon_of, locked
 from tests.support import forked
 from tests.support.addresses import free_addresses
@@ -23,6 +25,7 @@ def examine(folder: Path, **settings: str) -> tuple[int, dict[str, list[dict[str
     return done.returncode, found
 
 
+@pytest.mark.slow
 def test_a_taken_port_and_a_missing_engine_are_problems(tmp_path: Path) -> None:
     address, other = free_addresses(2, (API_PORT, PEER_PORT))
     engine = f"unix://{tmp_path}/no-engine.sock"

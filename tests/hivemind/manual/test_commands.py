@@ -36,6 +36,7 @@ def test_blocks(page: Path) -> None:
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.slow
 def test_each_page_with_commands_is_followed() -> None:
     typed = {
         page.stem
@@ -53,6 +54,7 @@ def test_each_reason_for_untyped_commands_is_in_use() -> None:
     assert not [begin for begin in NOT_TYPED if not any(command.startswith(begin) for command in commands)]
 
 
+@pytest.mark.slow
 def test_commands_for_machines_are_typed_there() -> None:
     """`installing.typed` checks the reverse: what the tests type stands in the pages."""
     blocks = [command for page in pages(MACHINES) for _, command in of_blocks(page)]

@@ -14,6 +14,7 @@ from grafana_foundation_sdk.models.dashboard import Dashboard
 from hivemind.manual.site import site
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["app", "cluster"])
 def test_grafana_knows_every_setting(name: str) -> None:
     register_default_plugins()

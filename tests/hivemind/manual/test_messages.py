@@ -34,6 +34,7 @@ def of(tree: ast.AST) -> Iterator[str]:
             yield node.value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("message", MESSAGES)
 def test_a_message_exists(message: str) -> None:
     """Its parts may come from several places."""

@@ -25,6 +25,7 @@ def html(files):
     return {path: file.body.decode() for path, file in files.items() if file.content_type.startswith("text/html")}
 
 
+@pytest.mark.slow
 def test_addresses_lead_to_files(files, html) -> None:
     assert set(html) == {"/docs", "/docs/", *(f"/docs/{page.topic}" for page in pages())}
     for path, page in html.items():

@@ -73,6 +73,7 @@ def test_the_number_stays_within_its_bounds(low: int, more: int, count: int, use
     assert low <= replicas_for(rule, TARGET, count, count, used) <= low + more
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.floats(0, 600), st.integers(1, 50)), min_size=1, max_size=20),
     st.integers(1, 50),

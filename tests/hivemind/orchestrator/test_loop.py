@@ -195,6 +195,7 @@ async def test_a_failed_proposal_is_planned_again(error: Exception, autojump_clo
         assert len(stage.feed.tasks()) == 3
 
 
+@pytest.mark.slow
 async def test_an_idle_leader_does_nothing(autojump_clock: trio.testing.MockClock) -> None:
     async with opened() as stage:
         stage.feed.accepted(c.DeployApp(spec("web", 3)))
@@ -299,6 +300,7 @@ class _Refusing(Feed):
         return super().__call__(self._refused)
 
 
+@pytest.mark.slow
 async def test_a_large_batch_is_planned_in_a_thread_without_blocking_the_loop() -> None:
     """Uses the real clock, because an autojump clock advances while a thread runs."""
     async with opened(50) as stage:

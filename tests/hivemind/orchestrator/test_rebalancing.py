@@ -206,6 +206,7 @@ def test_no_replica_moves_to_a_node_that_placement_avoided_as_busy() -> None:
     assert rebalance(feed, NodeMetrics(busy={"n1": 0.1})) == 2
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 @settings(max_examples=60, deadline=None)
 def test_replicas_stay_where_they_were_just_placed(seed: int) -> None:
@@ -264,6 +265,7 @@ def test_the_only_writer_of_a_volume_stays(mount: list[VolumeMount], moves: int)
     assert len(plan(feed, LATER_S)) == moves
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 @example(459)  # two targets in different zones are equally good
 @settings(max_examples=60, deadline=None)

@@ -86,6 +86,7 @@ PLANS: dict[str, Callable[[State], Sequence[c.AnyCommand]]] = {
 }
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(5, 150))
 @settings(max_examples=80, deadline=None)
 def test_no_move_of_a_deployment_is_repeated(seed: int, steps: int) -> None:
@@ -123,6 +124,7 @@ def test_plans_are_idempotent(name: str, seed: int, steps: int) -> None:
     assert PLANS[name](feed.state) == []
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(5, 120))
 @settings(max_examples=80, deadline=None)
 def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) -> None:

@@ -141,6 +141,7 @@ def test_a_variant_without_replicas_does_not_win() -> None:
     assert (command.move, command.winner) == (Move.STEP, task.revision)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(5, 150))
 @settings(max_examples=80, deadline=None)
 def test_no_move_happens_before_the_announced_time(seed: int, steps: int) -> None:

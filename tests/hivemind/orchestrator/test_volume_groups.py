@@ -493,6 +493,7 @@ def check_records(before, state):
             assert not has_lost_writer(before, group), "the mirror may have been the only data"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 1500), marks=pytest.mark.soak)], ids=str)
 @pytest.mark.timeout(3600)
 def test_records_stay_whole_and_plans_end_after_any_commands(seeds):

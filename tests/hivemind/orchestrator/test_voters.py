@@ -134,6 +134,7 @@ def test_a_leader_in_maintenance_transfers_the_leadership() -> None:
     assert plan(nodes[:2], ["n1"]) is None
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.sampled_from(list(NodeStatus)), min_size=1, max_size=9),
     st.sets(st.integers(2, 9)),

@@ -203,6 +203,7 @@ async def test_a_peer_that_never_answers_the_handshake_is_an_error_in_time(clust
         assert trio.current_time() - start_s < 1
 
 
+@pytest.mark.slow
 async def test_all_calls_to_a_peer_that_stops_reading_end(cluster: Any, stalled_peer: Any) -> None:
     """Some calls are sent, some wait in the queue, and some wait for room in it. None may hang."""
     a = cluster.channel("a", config=PeerConfig(rpc_silence_s=0.5, ping_interval_s=0.2))
@@ -225,6 +226,7 @@ async def test_all_calls_to_a_peer_that_stops_reading_end(cluster: Any, stalled_
     assert outcomes.count(False) >= 1
 
 
+@pytest.mark.slow
 async def test_a_silent_connection_is_closed_after_a_call_was_given_up(
     cluster: Any, stalled_peer: Any, eventually: Any
 ) -> None:
@@ -286,6 +288,7 @@ async def test_a_connection_without_calls_wakes_no_task(cluster: Any) -> None:
     assert a.metrics().open_outbound == 1
 
 
+@pytest.mark.slow
 async def test_after_a_rest_a_slow_call_is_kept_alive_by_pings(cluster: Any) -> None:
     """Both the rest and the call last longer than a peer may be silent."""
 
@@ -303,6 +306,7 @@ async def test_after_a_rest_a_slow_call_is_kept_alive_by_pings(cluster: Any) -> 
     assert b.metrics().accepted == 1
 
 
+@pytest.mark.slow
 async def test_after_a_rest_a_silent_peer_is_noticed(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     async def hang(peer: str, body: Any) -> None:
         await trio.sleep_forever()

@@ -29,6 +29,7 @@ US = LocalNode(node_id="b", cluster_id="alpha")
 A = CertificateName(cluster_id="alpha", node_id="a")
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=50)), st.integers(1, 20))
 def test_frames_survive_any_division_of_the_stream(payloads: list[bytes], size: int) -> None:
     wire = b"".join(pack_frame(payload) for payload in payloads)

@@ -124,6 +124,7 @@ async def test_invalid_data_from_a_member_only_ends_its_connection(cluster: Any,
     assert await a.call("b", "echo", 2, timeout_s=5) == 2
 
 
+@pytest.mark.slow
 async def test_many_slow_strangers_use_limited_memory(cluster: Any, eventually: Any) -> None:
     a, b = await served(cluster)
     process = psutil.Process()
@@ -148,6 +149,7 @@ async def test_many_slow_strangers_use_limited_memory(cluster: Any, eventually: 
     assert await c.call("b", "echo", 3, timeout_s=5) == 3
 
 
+@pytest.mark.slow
 async def test_a_half_sent_frame_of_a_stranger_is_not_kept(cluster: Any) -> None:
     _, b = await served(cluster)
     async with tls(b) as stream:

@@ -180,6 +180,7 @@ async def test_a_wrong_clock_is_named_as_the_reason_for_an_expired_certificate(
         )
 
 
+@pytest.mark.slow
 async def test_a_shared_secret_names_the_cluster_without_a_token(cluster: Any) -> None:
     channel, _ = await start(cluster)
     secret = join_secret_of("a shared secret of 32 characters")
@@ -194,6 +195,7 @@ async def test_a_shared_secret_names_the_cluster_without_a_token(cluster: Any) -
     assert await request_vouch(channel.address, other, node_id="new") == (Vouch(member=True), None)
 
 
+@pytest.mark.slow
 async def test_the_relayed_proof_of_another_node_is_refused(cluster: Any) -> None:
     """A node in the middle may relay the members' CA and proof, but has no certificate of that CA."""
     channel, _ = await start(cluster)

@@ -44,6 +44,7 @@ async def test_messages_travel_in_order_and_one_way(cluster: Any, recorder: Any)
         a.connect("a")
 
 
+@pytest.mark.slow
 async def test_up_and_down_alternate_while_the_other_side_is_killed_and_restarted(cluster: Any, recorder: Any) -> None:
     a = cluster.channel("a")
     at_a = recorder()
@@ -93,6 +94,7 @@ async def test_a_peer_that_never_answers_is_never_up(cluster: Any, recorder: Any
         assert not a.send("hole", 1)
 
 
+@pytest.mark.slow
 async def test_a_peer_that_stops_reading_is_down_within_3_s_and_its_queue_is_bounded(
     cluster: Any, recorder: Any, stalled_peer: Any
 ) -> None:
@@ -141,6 +143,7 @@ async def test_a_peer_that_connects_is_dialled_at_once(cluster: Any, recorder: A
     await at_a.until(lambda r: r.changes == [("up", "b")])
 
 
+@pytest.mark.slow
 async def test_an_idle_link_stays_up(cluster: Any, recorder: Any) -> None:
     config = PeerConfig(ping_interval_s=0.1, link_silence_s=0.4)
     a, b = cluster.channel("a", config=config), cluster.channel("b", config=config)

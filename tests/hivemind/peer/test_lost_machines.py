@@ -15,6 +15,7 @@ async def _fill(stream: trio.SocketStream) -> None:
         await stream.send_all(bytes(1 << 20))
 
 
+@pytest.mark.slow
 async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_goes_on(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

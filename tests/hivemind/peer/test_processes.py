@@ -61,6 +61,7 @@ async def peer(data_dir: Path, host: str, port: int) -> AsyncIterator[tuple[trio
                 process.kill()
 
 
+@pytest.mark.slow
 async def test_killed_restarted_stopped_and_continued(cluster: Any, recorder: Any, tmp_path: Path) -> None:
     """Only `patient` notices no silence, but the end of the connection."""
     cluster.identity("b").save(tmp_path)

@@ -85,6 +85,7 @@ def _received(stream: PeerStream) -> Steps[bytes]:
     return received
 
 
+@pytest.mark.slow
 async def test_a_stalled_reader_blocks_the_sender(cluster: Any, target: str) -> None:
     sent = 0
 
@@ -192,6 +193,7 @@ async def test_a_peer_that_dies_is_an_error_and_not_the_end_of_the_stream(cluste
                 await stream.receive()
 
 
+@pytest.mark.slow
 async def test_many_streams_at_once(cluster: Any) -> None:
     async def echo(peer: str, request: Any, stream: PeerStream) -> None:
         while data := await stream.receive():

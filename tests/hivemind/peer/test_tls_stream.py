@@ -67,6 +67,7 @@ async def test_data_that_the_kernel_has_no_room_for_is_sent_first_later(ends: tu
         assert await read(server, len(whole)) == whole
 
 
+@pytest.mark.slow
 async def test_a_long_message_that_is_cancelled_half_sent_is_sent_whole(ends: tuple[TlsStream, TlsStream]) -> None:
     client, server = ends
     long = b"%07d\n" * 2_000_000 % tuple(range(2_000_000))

@@ -264,6 +264,7 @@ async def test_data_that_went_back_is_not_written_over_its_archive(scene):
 # -- objects
 
 
+@pytest.mark.slow
 async def test_only_the_same_passphrase_reads_an_archive(tmp_path):
     archive, data = open_archive(tmp_path, b"secret"), random.Random(0).randbytes(200)
     chunk = Chunk(await archive.name_history(LINE, SYSTEM), 1, 0, len(data))

@@ -103,6 +103,7 @@ pasts = st.lists(st.tuples(_STEPS, st.integers(1, 7)), min_size=5, max_size=25).
 )
 
 
+@pytest.mark.slow
 @given(pasts, st.data())
 def test_each_offered_time_is_restored_to_exactly_its_commits(past, data):
     chunks = [each for each in past.contents if isinstance(each, Chunk)]
@@ -118,6 +119,7 @@ def test_each_offered_time_is_restored_to_exactly_its_commits(past, data):
             assert past.restore(chain, at_s) == [commit for commit in past.writer.wal if commit <= at_s]
 
 
+@pytest.mark.slow
 @given(pasts)
 def test_a_whole_archive_offers_all_times_since_its_first_base(past):
     bases = [
@@ -127,6 +129,7 @@ def test_a_whole_archive_offers_all_times_since_its_first_base(past):
     assert list_offered(make_catalog(past.contents, past.numbers)) == set(range(first_s, past.now_s))
 
 
+@pytest.mark.slow
 @given(pasts, st.data())
 def test_expiry_takes_no_time_from_a_kept_base(past, data):
     numbers = [number for number in past.numbers if data.draw(st.booleans())]

@@ -93,6 +93,7 @@ def add_wal(root):
     replay.add_wal(root / "volume", "pg", [root / "received"], SEGMENT)
 
 
+@pytest.mark.slow
 @given(st.integers(0, SEGMENT // 8), st.integers(0, SEGMENT // 8), st.booleans())
 def test_the_copy_gets_the_longer_wal(tmp_path_factory, own_words, received_words, is_reused):
     root = tmp_path_factory.mktemp("replay")

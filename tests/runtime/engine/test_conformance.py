@@ -118,6 +118,7 @@ async def test_a_long_line_stays_one(bench: Any) -> None:
         assert await read_logs(bench.engine, state.engine_id, tail=tail) == lines[-tail:]
 
 
+@pytest.mark.slow
 async def test_a_command_that_times_out_is_killed_with_its_children(bench: Any) -> None:
     """A regression: each health check that timed out left a process behind, until the container could start no more."""
     engine_id = await bench.engine.create(bench.spec("sleep 600"))
@@ -139,6 +140,7 @@ async def test_stop_with_another_signal(bench: Any) -> None:
     assert (await bench.engine.inspect(engine_id)).exit_code == 6
 
 
+@pytest.mark.slow
 async def test_stop_kills_after_the_grace(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec("trap '' TERM; echo deaf; while :; do sleep 0.05; done"))
     await bench.engine.start(engine_id)
@@ -178,6 +180,7 @@ async def test_removing_a_running_container_needs_force(bench: Any) -> None:
         await bench.engine.remove(engine_id, force=True)
 
 
+@pytest.mark.slow
 async def test_logs_tail_since_until(bench: Any) -> None:
     script = "echo one; echo two >&2; until [ -e ./go ]; do sleep 0.05; done; echo three; printf four"
     engine_id = await bench.engine.create(bench.spec(script, workdir="/"))
@@ -207,6 +210,7 @@ async def test_logs_tail_since_until(bench: Any) -> None:
     assert {line.text for line in sooner} == {b"one", b"two"}
 
 
+@pytest.mark.slow
 async def test_logs_follow_until_the_end(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec("for i in 1 2 3; do echo $i; sleep 0.2; done"))
     await bench.engine.start(engine_id)
@@ -224,6 +228,7 @@ async def test_logs_rotate(bench: Any) -> None:
     assert 100 < len(lines) < 2900
 
 
+@pytest.mark.slow
 async def test_stats(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec("while :; do :; done", memory_limit_bytes=64 * 1024 * 1024))
     with pytest.raises(ContainerNotRunning):
@@ -251,6 +256,7 @@ async def test_cpu_limit(bench: Any) -> None:
     assert (await bench.engine.stats(engine_id)).cpu_percent < 60
 
 
+@pytest.mark.slow
 async def test_exec(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec(env={"COLOUR": "blue"}))
     with pytest.raises(ContainerNotRunning):
@@ -311,6 +317,7 @@ async def test_exec_stream_with_a_terminal(bench: Any) -> None:
     assert b"40 100" in output
 
 
+@pytest.mark.slow
 async def test_commands_with_a_terminal_but_little_time_or_input(bench: Any) -> None:
     """All output arrives although the command ends before its terminal has a size, or after its input."""
     engine_id = await bench.engine.create(bench.spec())
@@ -326,6 +333,7 @@ async def test_commands_with_a_terminal_but_little_time_or_input(bench: Any) -> 
         assert b"hi\r\n" in output, script
 
 
+@pytest.mark.slow
 async def test_streams_can_be_cancelled(bench: Any) -> None:
     """Streams are cancelled while they wait, as at a daemon's shutdown. Leaked resources fail the test, as warnings."""
     engine_id = await bench.engine.create(bench.spec())
@@ -363,6 +371,7 @@ async def test_list_by_labels(bench: Any) -> None:
     assert await ids(colour="green") == set()
 
 
+@pytest.mark.slow
 async def test_a_listing_includes_changes_since_the_seen_states(bench: Any) -> None:
     ids = [await bench.engine.create(bench.spec()) for _ in range(4)]
     for engine_id in ids[:2]:

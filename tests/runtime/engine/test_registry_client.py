@@ -227,6 +227,7 @@ async def test_content_must_have_its_digest():
         await connect(lambda _: wrong).fetch_manifest("team/web", "1")
 
 
+@pytest.mark.slow
 async def test_faulty_answers_to_any_request_are_errors_without_secrets(autojump_clock):
     bodies = (b"", b"<html>", b"[]", b"\xff", b"[" * 5000, b'{"tags": 1, "layers": [1], "token": "a\\nb", "errors": 1}')
     faults = [
@@ -329,6 +330,7 @@ def test_challenges(header, parsed):
     assert parse_challenge(header) == parsed
 
 
+@pytest.mark.slow
 @given(st.text(st.characters(min_codepoint=32, max_codepoint=126)))
 def test_quoted_text_stays_text(service):
     quoted = service.replace("\\", "\\\\").replace('"', '\\"')

@@ -87,6 +87,7 @@ def test_a_replica_that_serves_keeps_its_requests():
     assert judge_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
 
 
+@pytest.mark.slow
 @given(
     st.sets(st.integers(1, 30), min_size=1, max_size=8),
     st.sets(st.sampled_from(["tcp :: 80", "tcp 127.0.0.1 81", "tcp ::1 82"])),
@@ -97,6 +98,7 @@ def test_older_nodes_read_the_same_finding_from_the_message(ports, sockets, seco
     assert read_findings(verdict.message) == verdict.findings
 
 
+@pytest.mark.slow
 @given(st.sets(st.integers(1, 60), min_size=1), st.integers(1, 60))
 @example(set(range(1, 19, 2)), 17)
 def test_every_closed_port_is_known_however_many_there_are(ports, port):
@@ -127,6 +129,7 @@ def test_the_sockets_of_a_process_are_found():
         assert bound.getsockname()[1] not in ports
 
 
+@pytest.mark.slow
 async def test_probes_end_when_the_port_accepts_connections():
     verdicts = []
     with socket.socket() as server:

@@ -81,6 +81,7 @@ def test_many_containers_shorten_the_history(monkeypatch: pytest.MonkeyPatch) ->
     assert row.usage.cpu[-1] == 10.0
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 5), st.floats(0, 100, width=32)), min_size=1, max_size=30), st.integers(1, 7))
 def test_means_are_those_of_a_plain_computation(steps: list[tuple[int, float]], slots: int) -> None:
     store, slot, samples = UsageStore("n1"), 1000, {}

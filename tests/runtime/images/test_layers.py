@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ from runtime.images.layers import SharedLayers
 LAYERS = st.lists(st.builds(ImageLayer, st.sampled_from("ab"), st.integers(0, 3)), max_size=4)
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from("12345"), LAYERS, min_size=1), st.randoms())
 def test_removals_free_what_no_other_image_has(images: dict[str, list[ImageLayer]], rng: object) -> None:
     def whole(names: list[str]) -> int:

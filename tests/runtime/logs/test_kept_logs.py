@@ -62,6 +62,7 @@ async def test_a_log_is_read_after_its_container_is_gone(engine: FakeEngine, tmp
             pass
 
 
+@pytest.mark.slow
 async def test_old_logs_are_deleted_by_number_and_age(engine: FakeEngine, tmp_path: Path) -> None:
     kept = KeptLogs(tmp_path, now_s=lambda: 1_000_000.0)
     for number in range(MAX_LOGS):

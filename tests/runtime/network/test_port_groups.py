@@ -53,6 +53,7 @@ _PORTS = st.dictionaries(st.integers(100, 115), st.sampled_from([0, 0, 0, 500]),
 )
 
 
+@pytest.mark.slow
 @given(_PORTS, _PORTS)
 @settings(deadline=None, max_examples=60)
 def test_groups_lead_where_their_single_ports_would(old: list[Port], new: list[Port]) -> None:

@@ -30,6 +30,7 @@ def _new(folder: Path) -> Path:
     return folder
 
 
+@pytest.mark.slow
 async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
@@ -58,6 +59,7 @@ async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pyt
             await _at(git.url).check_out("other", None, _new(tmp_path / "other"), _ignore)
 
 
+@pytest.mark.slow
 async def test_the_highest_tag_and_changed_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
@@ -82,6 +84,7 @@ async def test_the_highest_tag_and_changed_files(tmp_path: Path, monkeypatch: py
             )
 
 
+@pytest.mark.slow
 async def test_logins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, login="ann:secret") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
@@ -100,6 +103,7 @@ async def test_other_protocols_are_refused(tmp_path: Path, url: str) -> None:
         await _at(url).check_out("main", None, _new(tmp_path / "a"), _ignore)
 
 
+@pytest.mark.slow
 async def test_a_repository_that_has_moved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, login="ann:secret") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
@@ -120,6 +124,7 @@ async def test_the_node_itself_is_no_server_of_users(tmp_path: Path) -> None:
             await Repository(f"https://{host}:1/a", "", UserUrls()).check_out("main", None, tmp_path, _ignore)
 
 
+@pytest.mark.slow
 async def test_a_repository_with_sha256(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, hashes="sha256") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))

@@ -100,6 +100,7 @@ def _begun(feed: Feed) -> str:
     return outcome.run_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["github", "gitea", "gitlab"])
 async def test_the_begin_and_the_end_of_a_run_are_told_once(receiver: Receiver, kind: Any, tmp_path: Path) -> None:
     feed, logs = _feed(receiver, kind), RunLogs(tmp_path)
@@ -131,6 +132,7 @@ def test_the_status_of_a_canceled_run() -> None:
     assert json.loads(notice.body)["description"] == "run 7 was canceled"
 
 
+@pytest.mark.slow
 async def test_a_refusal_is_in_the_log_of_the_run(receiver: Receiver, tmp_path: Path) -> None:
     feed, logs = _feed(receiver, "github"), RunLogs(tmp_path)
     receiver.refusals = [404, 404]
@@ -148,6 +150,7 @@ async def test_a_refusal_is_in_the_log_of_the_run(receiver: Receiver, tmp_path: 
     assert found == ["notice: status_config: status 404", "notice: webhook_url: status 404"]
 
 
+@pytest.mark.slow
 async def test_the_pause_that_a_server_asks_for_is_kept(
     receiver: Receiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -169,6 +172,7 @@ async def test_the_pause_that_a_server_asks_for_is_kept(
     assert times_s[1] - times_s[0] >= 0.2
 
 
+@pytest.mark.slow
 async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: Receiver, tmp_path: Path) -> None:
     feed, logs = _feed(receiver, "github"), RunLogs(tmp_path)
     receiver.refusals = [503, 503]
@@ -191,6 +195,7 @@ async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: R
     assert len(receiver.taken) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["localhost", "[::ffff:127.0.0.1]"])
 async def test_nothing_is_sent_to_this_machine(receiver: Receiver, host: str) -> None:
     notice = Notice("webhook_url", receiver.url.replace("127.0.0.1", host), {}, b"{}")

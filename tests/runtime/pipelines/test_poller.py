@@ -101,6 +101,7 @@ async def test_a_repository_that_crashes_the_look_ends_no_daemon(
     assert {unit: type(error) for unit, error in errors.items()} == {"pipeline web": UnicodeError}
 
 
+@pytest.mark.slow
 async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
@@ -130,6 +131,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         assert feed.state.pipelines["web"].newest == commit
 
 
+@pytest.mark.slow
 async def test_a_look_that_was_asked_for_finds_files_that_a_force_push_dropped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,6 +183,7 @@ async def test_a_look_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, m
     assert feed.state.pipelines["web-1"].newest == NEW
 
 
+@pytest.mark.slow
 async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Path, monkeypatch: Any) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))

@@ -98,22 +98,26 @@ def words(line: str) -> list[str]:
     return found if word is None else [*found, word]
 
 
+@pytest.mark.slow
 @given(_PRINTABLE, _PRINTABLE)
 def test_a_text_of_a_user_is_one_word(first: str, second: str) -> None:
     assert words(f"a {quoted(first)} {quoted(second)} b") == ["a", first, second, "b"]
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_a_text_never_ends_a_line(text: str) -> None:
     with suppress(ValueError):
         assert "\n" not in quoted(text)
 
 
+@pytest.mark.slow
 @given(_PRINTABLE)
 def test_a_literal_has_no_formats(text: str) -> None:
     assert "%" not in literal(text).replace("%%", "")
 
 
+@pytest.mark.slow
 @given(_PRINTABLE, st.sampled_from(["/", "/a'b", "/$x(", "/a%20b"]))
 def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
     def lines(name: str, path: str) -> list[str]:
@@ -256,6 +260,7 @@ _ROUTES = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.lists(_ROUTES, min_size=1, max_size=3, unique_by=lambda route: route["path"]), st.booleans())
 @example([{"path": "/api", "port": 80, "strip_path": True}, {"path": "/a", "port": 90, "allow_from": ["::1"]}], True)

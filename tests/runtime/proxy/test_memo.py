@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -68,6 +69,7 @@ def make(targets, memo, *, user="ann", tenant=None, chain="old", **domain_settin
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(_TARGETS, min_size=1, max_size=4), st.lists(st.tuples(st.integers(0, 15), _SURROUNDINGS), max_size=5))
 def test_each_configuration_of_a_history_is_as_without_it(targets, history):

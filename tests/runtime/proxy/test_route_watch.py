@@ -34,6 +34,7 @@ def list_lasting(verdicts):
     return [at_s for at_s, verdict in verdicts if verdict is not None and verdict.is_lasting]
 
 
+@pytest.mark.slow
 @settings(max_examples=30)
 @given(st.sampled_from([0, 0.02, 0.2, 1, 20]), st.integers(0, 10_000), st.integers(100, 3000))
 def test_an_hour_with_one_percent_of_errors_and_a_fail_over_wakes_nobody(rate, seed, outage_s):

@@ -32,6 +32,7 @@ def decode(wire: bytes, reads: list[int]) -> tuple[list[bytes], bytes]:
     return pieces, buffer.rest + wire[position:]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(st.binary(min_size=1, max_size=300), max_size=20), st.lists(st.integers(1, 700), min_size=1))
 def test_a_body_is_the_same_however_it_is_split(chunks: list[bytes], reads: list[int]) -> None:

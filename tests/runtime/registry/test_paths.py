@@ -16,6 +16,7 @@ _GRAMMAR = re.compile(r"[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*(/[a-z0-9]+((\.|_|__|-+
 _IMAGES = ("web", "team/web", "ghcr.io/team/web", "localhost:5000/web", "registry.example:443/a/b/c_d")
 
 
+@pytest.mark.slow
 @given(st.from_regex(NAME_PATTERN, fullmatch=True), st.sampled_from(_IMAGES))
 def test_each_namespace_and_image_has_a_path_of_its_own(namespace: str, image: str) -> None:
     path = path_of(namespace, f"{image}:1.2")

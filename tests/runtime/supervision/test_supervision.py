@@ -35,6 +35,7 @@ def test_a_unit_that_fails_halfway_contributes_nothing():
     assert list(errors) == ["app 0"]
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text("abc", min_size=1), st.booleans()))
 def test_exactly_the_failing_names_are_left_out(is_bad):
     def work(names):

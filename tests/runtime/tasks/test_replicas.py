@@ -247,6 +247,7 @@ async def test_an_unhealthy_sidecar_makes_the_replica_unhealthy(bench: Bench, au
         assert bench.task.message == "proxy: exit code 1: words"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 async def test_after_any_failures_all_run_again_in_one_network(
     bench: Bench, autojump_clock: MockClock, seed: int

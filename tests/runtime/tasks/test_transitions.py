@@ -481,6 +481,7 @@ _INPUTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(
     st.lists(_INPUTS, max_size=40), st.sampled_from([TASK, replace(TASK, status=TaskStatus(state=TaskState.FAILED))])

@@ -341,6 +341,7 @@ def test_an_error_of_the_disk_names_the_file(tree: Path, monkeypatch: pytest.Mon
         packed(tree, "zstd")
 
 
+@pytest.mark.slow
 def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
     root, done = tmp_path / "tree", threading.Event()
     root.mkdir()

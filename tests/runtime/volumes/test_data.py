@@ -189,6 +189,7 @@ async def test_an_interrupted_backup_gives_the_reason(
         await backed_up(nodes[through].gateway, "n1")
 
 
+@pytest.mark.slow
 async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> None:
     one = nodes[0]
     await filled(one)

@@ -82,6 +82,7 @@ NAMES = st.sampled_from(["a", "b", "d", "d/a", "d/e", "d/e/a"])
 STEPS = st.lists(st.tuples(st.booleans(), NAMES, st.sampled_from(["file", "file", "link", "none"])), max_size=4)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(STEPS, min_size=1, max_size=3), st.booleans(), st.booleans())
 def test_no_sync_without_overwrite_loses_what_a_container_wrote(rounds, read_only, keeps):

@@ -169,6 +169,7 @@ def stores():
         yield first, second
 
 
+@pytest.mark.slow
 async def test_a_members_store_is_not_on_a_node(cluster, dns, stores):
     dns["s3.test"], host = ["127.0.0.1"], f"s3.test:{stores[0].server_port}"
     await cluster.schedule(cluster.member, f"http://{host}")

@@ -178,6 +178,7 @@ def check_passes(folder, passes, last):
     assert read_tree(outside) == untouched
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(PASSES, EDITS)
 def test_the_last_pass_misses_no_change(passes, last):

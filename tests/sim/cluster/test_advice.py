@@ -14,6 +14,8 @@ from tests.support.apps import deploy
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 DB = {"name": "db", "namespace": "shop", "image": "db", "replicas": 1, "command": ["sleep", "9999"]}
 MOUNT = {"volumes": [{"name": "data", "mount_path": "/data"}]}
 

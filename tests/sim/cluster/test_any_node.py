@@ -19,6 +19,8 @@ from tests.support.simulated.loop import in_loop
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 async def chat(process: Process) -> int:
     for number in itertools.count(1):

@@ -5,11 +5,14 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from hivemind.peer.identity import Identity
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 
 
+@pytest.mark.slow
 def test_a_rotation_waits_for_all_nodes_and_new_ones_join_after_it(tmp_path: Path) -> None:
     with SimulatedCluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
         wait_all_voting(cluster)

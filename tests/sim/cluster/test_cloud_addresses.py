@@ -18,6 +18,7 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.slow
 def test_an_address_survives_its_leading_holder_a_drain_and_a_leave(
     simulate: Callable[..., SimulatedCluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
+import pytest
+
 from tests.support.pairs import send_pairs
 
 
+@pytest.mark.slow
 def test_a_request_finds_what_the_one_before_wrote_at_another_node(simulate):
     cluster = simulate()
     cluster.node(3).lag_s = 0.05

@@ -18,6 +18,8 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.loop import in_loop
 from tests.support.waiting import wait_until_async
 
+pytestmark = pytest.mark.slow
+
 EVENTS = 120
 PER_STAY = 7
 

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import time
 
+import pytest
+
 from tests.support.apps import containers, deploy
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_completed_one_shot_waits_for_its_lost_node(simulate):

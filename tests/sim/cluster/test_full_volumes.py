@@ -13,6 +13,8 @@ from tests.support.apps import deploy
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 

@@ -6,12 +6,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.apps import NOT_YET, containers, delete, deploy, wait_running
 from tests.support.leaders import catch_up
 from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def _get(cluster: SimulatedCluster, path: str, number: int = 1) -> Any:

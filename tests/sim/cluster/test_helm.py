@@ -17,6 +17,8 @@ from tests.support.cli import command_line
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 PORT = 18097
 FILES = {
     "Chart.yaml": "{apiVersion: v2, name: hello, version: VERSION}",
@@ -96,7 +98,6 @@ def repository(tmp_path: Path) -> Iterator[str]:
         thread.join()
 
 
-@pytest.mark.slow
 def test_the_life_of_a_release(three: SimulatedCluster, repository: str, tmp_path: Path) -> None:
     def run(*arguments: str, exit_code: int = 0) -> str:
         done = command_line(three, 2)("helm", *arguments)

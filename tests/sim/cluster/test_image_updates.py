@@ -13,6 +13,8 @@ from tests.support.leaders import leader, wait_all_voting
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 OLD, NEW, BROKEN, MENDED = (f"sha256:{digit * 64}" for digit in "1234")
 
 

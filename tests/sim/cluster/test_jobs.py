@@ -7,6 +7,7 @@ from collections import Counter
 from typing import Any
 
 import httpx2
+import pytest
 import trio
 
 from hivemind.terminal.remarks import Exit
@@ -15,6 +16,8 @@ from tests.support.leaders import catch_up, followers, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 NOT_YET = (httpx2.TransportError,)
 RUNS_AFTER = 5

@@ -23,6 +23,8 @@ from tests.support.cluster import API_PORT, PEER_PORT, Node
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 STARTUP_S = 60.0
 Newcomer = Callable[..., Node]
 

@@ -9,9 +9,13 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.leaders import NOT_YET, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 PROBES_S = 1.5
 """Each node probes another once a second."""

@@ -15,6 +15,8 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_machine_that_is_locked_out_joins_only_with_the_new_token(tmp_path: Path) -> None:
     with SimulatedCluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:

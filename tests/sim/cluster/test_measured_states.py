@@ -24,6 +24,8 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 HOST_PORT = 18481
 WRONG = "nothing listens on 8080 in web-1; it listens on 80"
 listening: dict[tuple[str, int], None] = {}

@@ -14,6 +14,8 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 NAMESPACES = ("default", "shop", "dev")
 SCRIPT = 'sign; echo "app of $OWNER, tag $TAG"; exec sleep 600'
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from typing import Any
 
+import pytest
 import trio
 
 from tests.support.apps import NOT_YET, containers, delete, deploy, wait_running
@@ -15,6 +16,8 @@ from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.programs import Process
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 HOST_PORT = 18472
 

@@ -27,6 +27,8 @@ from tests.support.row_visits import Visits, count_visits, find_growth, list_gro
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 FEW, MANY = 6, 60
 SETTLE_S = 5
 SLACK = 40

@@ -14,6 +14,8 @@ from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import current_node
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 class Machines:
     """Reboots simulated nodes: stops the daemon, kills the containers, and starts the daemon `down_s` later."""

@@ -16,6 +16,8 @@ from hivemind.terminal.remarks import Exit
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 STORY: list[str] = []
 """What the containers have told since the test began."""
 AT_ONCE_S = 45

@@ -7,12 +7,16 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pytest
+
 from runtime import labels
 from tests.sim.cluster.test_rollout_walk import Walk
 from tests.support.apps import containers, delete
 from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 @contextmanager

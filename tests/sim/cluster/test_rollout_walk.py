@@ -13,6 +13,8 @@ from tests.support.cli import command_line
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = 'test -z "$BAD" || exit 3; exec sleep 86400'
 
 

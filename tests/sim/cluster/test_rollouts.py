@@ -24,11 +24,12 @@ from tests.support.rollouts import (
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 ROLLOUTS = 4
 KILLS = 2
 
 
-@pytest.mark.slow
 def test_no_request_fails_during_repeated_rollouts(three: SimulatedCluster) -> None:
     results: list[str] = []
 

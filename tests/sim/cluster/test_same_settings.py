@@ -13,6 +13,8 @@ from tests.support.cluster import API_PORT, PEER_PORT
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 class SameSettings(SimulatedCluster):
     """Nodes that are started one by one, all with the same file."""

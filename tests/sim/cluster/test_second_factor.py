@@ -5,11 +5,14 @@ from __future__ import annotations
 import time
 
 import httpx2
+import pytest
 import trio
 
 from tests.support.authenticator_app import compute_code
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.loop import in_loop
+
+pytestmark = pytest.mark.slow
 
 LOGIN = {"username": "ann", "password": "plough nectar violin"}
 

@@ -51,6 +51,7 @@ def test_an_error_of_a_task_fails_the_test():
         loop.call(loop.nursery.start_soon, fail)
 
 
+@pytest.mark.slow
 def test_a_lagging_follower_waits_for_the_leader_and_requests_time_out(simulate):
     cluster = simulate()
     wait_all_voting(cluster)
@@ -62,6 +63,7 @@ def test_a_lagging_follower_waits_for_the_leader_and_requests_time_out(simulate)
         assert client.get("/api/cluster?consistent=true").status_code == 200
 
 
+@pytest.mark.slow
 def test_containers_outlive_their_daemon(simulate):
     cluster = simulate()
     wait_all_voting(cluster)
@@ -76,6 +78,7 @@ def test_containers_outlive_their_daemon(simulate):
     assert len(before) == 3
 
 
+@pytest.mark.slow
 def test_a_paused_daemon_answers_only_after_it_continues(simulate):
     cluster = simulate(nodes=1)
     app = Sleeper(cluster, "web")

@@ -11,6 +11,8 @@ import yaml
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 FLUSH_S = 4
 
 

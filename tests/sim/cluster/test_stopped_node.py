@@ -16,6 +16,8 @@ from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 REPLICAS = 6
 SETTLED_S = 3.0
 

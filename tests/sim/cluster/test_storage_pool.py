@@ -3,11 +3,14 @@
 import json
 import time
 
+import pytest
+
 from runtime.volumes.pool import support
 from runtime.volumes.pool.report import RECHECK_S
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.slow
 def test_a_node_says_why_it_has_no_pool_until_it_can_have_one_and_makes_none(simulate, monkeypatch):
     answers = [support.Support(problem="the kernel has no btrfs")]
     looks = []

@@ -15,6 +15,7 @@ def service(**keys):
     return {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"], **keys}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_the_answer_is_what_happens(tmp_path, nodes):
     with SimulatedCluster(nodes=nodes, data_dir=tmp_path / "cluster") as cluster:

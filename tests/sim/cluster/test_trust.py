@@ -17,6 +17,8 @@ from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 DIVERGING_APP = "odd"
 
 

@@ -23,6 +23,8 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.machines import NEW, OLD, Machines
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def machines(monkeypatch: pytest.MonkeyPatch) -> Machines:

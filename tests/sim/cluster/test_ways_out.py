@@ -24,6 +24,8 @@ from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 PAGE = (ROOT / "hivemind/docs/recovery.md").read_text()
 SECRET = "hunter2-in-a-variable"
 

@@ -13,6 +13,8 @@ from tests.sim.cluster.test_repeated_deploys import PROGRAMS, STORY, Stack, serv
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 SERVING: list[str] = []
 """The versions whose containers run now."""
 TOGETHER: list[set[str]] = []

@@ -310,12 +310,14 @@ def simulate(seed, monkeypatch, history=World.run, world_type=World):
         raise
 
 
+@pytest.mark.slow
 def test_one_writer_answers_and_losses_are_as_reported(monkeypatch):
     seen = sum((simulate(seed, monkeypatch) for seed in (*range(25), *FOUND_FAULTS)), Counter())
     assert seen["failover, ordered: False"]
     assert seen["handover"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs", [12, pytest.param(1000, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("history", [World.run_harmless_fault, World.run_loss_of_writer])
 def test_one_lasting_fault(monkeypatch, history, runs):

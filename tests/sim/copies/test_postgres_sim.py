@@ -140,6 +140,7 @@ def run_seeds(seeds, monkeypatch, history):
     return sum((simulate(seed, monkeypatch, history, DatabaseWorld) for seed in seeds), Counter())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history", [DatabaseWorld.run, DatabaseWorld.run_both_losses])
 def test_no_acknowledged_commit_is_lost(monkeypatch, history):
     seen = run_seeds(range(6), monkeypatch, history)
@@ -147,16 +148,19 @@ def test_no_acknowledged_commit_is_lost(monkeypatch, history):
     assert seen["confirmed commits"] > seen["commits alone"] > 0
 
 
+@pytest.mark.slow
 def test_a_former_writer_does_not_feed_the_stream_of_its_successor(monkeypatch):
     """In this history, it hears of that stream while its server still runs."""
     assert run_seeds([826], monkeypatch, DatabaseWorld.run)["failover, ordered: False"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs", [4, pytest.param(300, marks=pytest.mark.soak)])
 def test_a_confirmed_database_needs_no_person_after_the_loss_of_its_writer(monkeypatch, runs):
     assert run_seeds(range(runs), monkeypatch, DatabaseWorld.run_loss_of_writer)["failover, ordered: False"] == runs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history", [DatabaseWorld.run_new_links, DatabaseWorld.run_slow_receivers])
 def test_a_stream_is_confirmed_in_the_end(monkeypatch, history):
     assert not run_seeds(range(4), monkeypatch, history)["failover, ordered: False"]

@@ -49,6 +49,7 @@ def places(project):
     }
 
 
+@pytest.mark.slow
 def test_nested_paths_have_the_same_files_wherever_one_is_written(tmp_path):
     """All pairs of paths and modes. A second deploy, which finds the volumes of the first, decides alike."""
     write(tmp_path, {"data/x.conf": "x", "data/uploads/old": "x", "data/uploads/small/a": "x", "data/app.db": "x"})

@@ -37,6 +37,7 @@ def test_malformed_variables(text: str) -> None:
         interpolate(text, SET)
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_escaped_text_stays_as_it_is(text: str) -> None:
     assert interpolate(text.replace("$", "$$"), SET) == text

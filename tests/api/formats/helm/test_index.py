@@ -95,6 +95,7 @@ def large_index(charts: int, versions: int) -> bytes:
     return "".join([*blocks, "generated: now\n"]).encode()
 
 
+@pytest.mark.slow
 def test_the_time_for_a_large_index_grows_with_what_is_asked_for() -> None:
     """Parsing this index takes more than ten times as long."""
     small, large = large_index(10, 200), large_index(120, 200)

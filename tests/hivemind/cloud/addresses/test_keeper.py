@@ -401,6 +401,7 @@ async def test_hetzner_s_own_conditions_are_checked(world: World) -> None:
         await world.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 40))])
 async def test_after_any_faults_the_addresses_settle_at_fit_nodes(
     world: World, autojump_clock: MockClock, seed: int

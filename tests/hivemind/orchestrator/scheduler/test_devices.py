@@ -48,6 +48,7 @@ WISHES = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=40, derandomize=True, deadline=None)
 @given(
     st.lists(st.integers(0, 3), min_size=1, max_size=3),

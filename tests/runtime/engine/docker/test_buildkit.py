@@ -61,6 +61,7 @@ def test_the_older_builder_sends_plain_lines() -> None:
     assert log.failure("no such image") == "no such image"
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 2**28), st.one_of(st.integers(0, 2**64 - 1), st.binary(max_size=200)))))
 def test_fields_are_read_as_they_were_written(fields: list[tuple[int, int | bytes]]) -> None:
     assert list(fields_of(_encoded(*fields))) == fields

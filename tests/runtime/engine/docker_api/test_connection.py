@@ -169,6 +169,7 @@ def test_podmans_500_answers_are_mapped_to_dockers_statuses(fake: FakeEngine, ru
     run(main)
 
 
+@pytest.mark.slow
 def test_the_cpu_of_a_container_of_podman(fake: FakeEngine, run: Any) -> None:
     """Podman's samples include no previous one."""
 

@@ -22,6 +22,7 @@ def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
     return [data[start:end] for start, end in itertools.pairwise(bounds)]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(_MESSAGES, st.lists(st.integers(0, 10_000), max_size=30))
 def test_frames_do_not_depend_on_how_they_arrive(messages: list[Message], cuts: list[int]) -> None:
@@ -32,6 +33,7 @@ def test_frames_do_not_depend_on_how_they_arrive(messages: list[Message], cuts: 
     assert not parser.pending
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(_MESSAGES.filter(bool), st.data())
 def test_a_cut_stream_is_noticed(messages: list[Message], data: st.DataObject) -> None:
@@ -50,6 +52,7 @@ def test_invalid_frames_are_rejected(header: bytes) -> None:
         FrameParser().feed(header)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.binary(max_size=500).map(lambda data: data.replace(b"a", b"\n")), st.lists(st.integers(0, 600), max_size=30))
 def test_lines_do_not_depend_on_how_they_arrive(data: bytes, cuts: list[int]) -> None:

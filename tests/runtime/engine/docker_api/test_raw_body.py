@@ -25,6 +25,7 @@ def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
     return [data[start:end] for start, end in itertools.pairwise(bounds)]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(st.binary(min_size=1, max_size=300), max_size=20), st.lists(st.integers(0, 10_000), max_size=30))
 def test_a_body_is_the_same_however_it_is_split(chunks: list[bytes], cuts: list[int]) -> None:

@@ -49,6 +49,7 @@ def start_of(tmp_path: Path, engine_id: str) -> TaskStart:
     return start
 
 
+@pytest.mark.slow
 async def test_a_task_outlives_a_killed_daemon(bench: Any, tmp_path: Path) -> None:
     """The daemon is killed with SIGKILL right after the start. The output and the exit code are complete."""
     go_on = tmp_path / "go-on"
@@ -234,6 +235,7 @@ async def test_limits_count_children_forked_by_threads(bench: Any, limit: str) -
     assert await _killed(bench, bench.spec(args=argv, **{limit: most})) == limit
 
 
+@pytest.mark.slow
 async def test_memory_that_processes_share_counts_once(bench: Any) -> None:
     """Redis forks to save its data, and servers fork their workers. Each shares its parent's pages until it writes."""
     script = """

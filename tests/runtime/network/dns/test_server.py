@@ -122,6 +122,7 @@ async def test_an_answer_is_cached_until_the_state_changes() -> None:
         assert (await ask(port, f"{first}.local")).answer
 
 
+@pytest.mark.slow
 async def test_answers_for_other_names_are_forwarded_and_cached() -> None:
     cluster = Cluster()
     async with serving(cluster) as (resolver, port, upstream):
@@ -188,6 +189,7 @@ async def test_a_new_app_overrides_the_upstream_name_at_once() -> None:
         assert (await ask(port, "shop.example")).answer[0][0].to_text() == "10.244.0.2"
 
 
+@pytest.mark.slow
 async def test_many_concurrent_queries_are_all_answered() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 2)

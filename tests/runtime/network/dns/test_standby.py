@@ -105,6 +105,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     end_processes_of(folder)
 
 
+@pytest.mark.slow
 async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
     cluster, rounds = Cluster(), 0
     cluster.deploy("web", 1)
@@ -149,6 +150,7 @@ async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
     assert (processes_of(node.folder), sorted(node.folder.iterdir())) == ([], [node.identity])
 
 
+@pytest.mark.slow
 async def test_a_daemon_without_a_leader_takes_over_in_the_end(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "_RETURN_S", 0.1)
     cluster = Cluster()
@@ -164,6 +166,7 @@ async def _is_true(value: bool) -> bool:
     return value
 
 
+@pytest.mark.slow
 async def test_a_standby_that_dies_or_hangs_is_reported_and_replaced(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -188,6 +191,7 @@ async def test_a_standby_that_dies_or_hangs_is_reported_and_replaced(
     ResolverSockets.bind(_HOST, node.port).close()
 
 
+@pytest.mark.slow
 async def test_the_standby_ends_when_nobody_wants_it(node: Node) -> None:
     cluster, empty = Cluster(), Cluster()
     cluster.deploy("web", 1)
@@ -206,6 +210,7 @@ async def test_the_standby_ends_when_nobody_wants_it(node: Node) -> None:
     await node.wait_no_standby()
 
 
+@pytest.mark.slow
 async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Node) -> None:
     cluster, query = Cluster(), dns.message.make_query("web", "A")
     cluster.deploy("web", 1)
@@ -228,6 +233,7 @@ async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Nod
             assert query.is_response(dns.message.from_wire(await client.recv(512)))
 
 
+@pytest.mark.slow
 async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
     slow, query = FakeResolver({"example.com": "198.51.100.7"}, "silent"), dns.message.make_query("example.com", "A")
     async with running(slow) as (servers, port):
@@ -269,6 +275,7 @@ def test_pending_queries_are_limited_and_an_oversized_one_spills_into_no_other()
         assert list(pending.read()) == [(b"small", client)] * (MAX_PENDING // 2)
 
 
+@pytest.mark.slow
 def test_the_standby_loads_nothing_that_only_the_daemon_needs() -> None:
     """These would add about 9 MB on every node."""
     program = "import sys, runtime.network.dns.standby; print(*sys.modules)"

@@ -9,6 +9,7 @@ from typing import Any
 
 import dns.message
 import dns.reversename
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ def _answers(state: State, like: State) -> list[object]:
     ]
 
 
+@pytest.mark.slow
 @given(APPS, TENANTS, st.booleans())
 @settings(max_examples=15)
 def test_a_copy_that_follows_the_writes_answers_like_the_state(apps: Any, tenants: Any, deletes: bool) -> None:

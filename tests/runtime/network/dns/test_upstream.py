@@ -50,6 +50,7 @@ async def test_where_no_resolver_listens_the_next_one_is_asked_and_nxdomain_is_f
         assert (await ask(upstream, "www.example")).rcode() == dns.rcode.NXDOMAIN
 
 
+@pytest.mark.slow
 async def test_a_silent_resolver_delays_one_query_and_not_each() -> None:
     first, second = FakeResolver(behavior="silent"), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
@@ -63,6 +64,7 @@ async def test_a_silent_resolver_delays_one_query_and_not_each() -> None:
         assert len(first.asked) == 3, "a silent resolver is still asked"
 
 
+@pytest.mark.slow
 async def test_a_name_that_no_resolver_answers_does_not_make_them_count_as_silent() -> None:
     """Otherwise the second resolver would be asked for names that only the first one knows, and answer NXDOMAIN."""
     internal, public = FakeResolver({"dc1.corp.example": "192.0.2.1"}), FakeResolver()
@@ -77,6 +79,7 @@ async def test_a_name_that_no_resolver_answers_does_not_make_them_count_as_silen
         assert set(public.asked) == {"broken.example"}
 
 
+@pytest.mark.slow
 async def test_while_all_resolvers_are_silent_queries_fail_fast_until_one_answers() -> None:
     """On a machine without a network, containers still ask for the names of apps that are not deployed yet."""
     resolver = FakeResolver({"www.example": "198.51.100.7"}, behavior="silent")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -48,6 +49,7 @@ def passes(ruleset: Ruleset, source: str, target: str) -> bool:
     return any(source in sets[name].elements for name in allowed)
 
 
+@pytest.mark.slow
 @given(APPS, TENANTS)
 @settings(deadline=None, max_examples=100)
 def test_the_rules_are_those_of_the_definition(

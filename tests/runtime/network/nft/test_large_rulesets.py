@@ -32,6 +32,7 @@ NODE, BACKENDS = "192.0.2.7", ("10.244.0.2", "10.244.0.3")
 needs_kernel = pytest.mark.needs("root", "nft")
 
 
+@pytest.mark.slow
 @given(st.integers(0, 5000), st.integers(0, 200), st.integers(1, 250), st.integers(1, 200), st.booleans())
 @example(65_535, 1, 1, 10, False)
 @example(1170, 0, 1, 13, False)

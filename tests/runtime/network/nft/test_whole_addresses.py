@@ -34,6 +34,7 @@ def update(compiler, cluster):
     return compiler.update(cluster.state, cluster.state.task_owners, {})
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(["deploy", "add", "heal", "retire", "stop", "delete"]), st.integers(0, 5))))
 @settings(deadline=None, max_examples=25)
 def test_rules_that_follow_changes_equal_those_made_anew(steps):

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 _ALONE = ["unshare", "--net", sys.executable, "-c"]
 _SCRIPT = """
 import subprocess, time

@@ -81,6 +81,7 @@ def test_the_message_names_the_paths_likely_cause(mode: OverlayMode, encryption:
     assert message in probes.problems(plan, 1450)[0]
 
 
+@pytest.mark.slow
 @given(st.sets(st.integers(0, 255), min_size=1, max_size=20))
 def test_each_node_is_probed_by_as_many_as_it_probes(numbers: set[int]) -> None:
     subnets = [f"10.244.{number}.0/24" for number in sorted(numbers)]

@@ -123,6 +123,7 @@ async def node(tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.Monkey
             await engine.remove(node.engine_id, force=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"compression": "gzip", "passphrase_sealed": b"horse"}])
 async def test_a_dump_comes_back_and_the_last_one_before_that_stays(node: Node, more: dict[str, Any]) -> None:
     node.schedule(**more)
@@ -312,6 +313,7 @@ async def test_output_is_whole_only_with_its_mark(size: int, cut: int) -> None:
         await store(rows + mark[:cut])
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=50), max_size=4), st.sampled_from(["zstd", "gzip"]))
 def test_usual_tools_read_a_dump_and_no_part_of_it_is_whole(pieces: list[bytes], compression: Any) -> None:
     packer = DumpPacker(compression)
@@ -365,6 +367,7 @@ INSERT INTO `notes` VALUES ('\\nCREATE DATABASE `no` DEFINER=`nobody`@`%` TRIGGE
 """
 
 
+@pytest.mark.slow
 @given(st.integers(1, len(MYSQL)))
 def test_what_a_dump_of_mysql_has_is_found_in_any_pieces(size: int) -> None:
     found = survey_mysql(MYSQL[at : at + size] for at in range(0, len(MYSQL), size))

@@ -96,6 +96,7 @@ def edit(root, noise, action, name, other, at):
         (os.link if action == "link" else os.rename)(root / other, path)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.lists(_EDITS, max_size=5), min_size=2, max_size=5))
 def test_each_backup_of_a_history_is_the_tar_of_its_time(nights):
@@ -187,6 +188,7 @@ async def nights(tmp_path):
     return nights
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"passphrase_sealed": b"esroh", "compression": "gzip"}])
 @pytest.mark.parametrize("is_s3", [False, True])
 async def test_a_backup_restores_after_those_before_it_have_expired(nights, s3, is_s3, more):  # noqa: F811
@@ -223,6 +225,7 @@ async def test_a_chain_ends_when_its_changes_outweigh_its_full_backup(nights):
     assert await nights.list_bases(3) == [1, 3, 3]
 
 
+@pytest.mark.slow
 async def test_nothing_builds_on_what_cannot_be_restored(nights):
     await nights.list_bases(2)
     first = min(nights.data.iterdir())

@@ -90,6 +90,7 @@ async def spoil_and_restore(node: Node, name: str) -> None:
     assert (found.size_bytes, (await node.directory() / "file").read_bytes()) == (len(HELD), HELD)
 
 
+@pytest.mark.slow
 async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
     node, numbers = Node(tmp_path), iter(range(1, 100))
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(count=1, age="1s"))
@@ -220,6 +221,7 @@ def s3() -> Iterator[str]:
     server.stop()
 
 
+@pytest.mark.slow
 async def test_to_an_s3_store_and_back(node: Node, s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Several parts, retention, the remains of a killed daemon, an interrupted upload, and error messages."""
     # All servers of moto in a process have the same buckets.
@@ -285,6 +287,7 @@ async def test_clusters_that_share_a_directory_leave_each_others_backups(tmp_pat
     assert (await production.directory() / "file").read_text() == "production"
 
 
+@pytest.mark.slow
 async def test_only_own_uploads_are_aborted(node: Node, s3: str) -> None:
     """Other programs write to the folder, and the prefix of another schedule may be below it."""
     target = S3Target(bucket="shared-backups", endpoint=s3, access_key_id="id", secret_key_sealed=b"terces")
@@ -302,6 +305,7 @@ async def _uploads(store: S3Store) -> list[str]:
     return [upload["Key"] for upload in answer.get("Uploads", ())]
 
 
+@pytest.mark.slow
 async def test_a_store_that_does_not_answer_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_store, "ATTEMPTS", 1)
     with refusing_server() as server:
@@ -326,6 +330,7 @@ class _WebServer(BaseHTTPRequestHandler):
         pass
 
 
+@pytest.mark.slow
 async def test_a_server_that_is_no_store_has_no_backup(node: Node) -> None:
     with ThreadingHTTPServer(("127.0.0.1", 0), _WebServer) as server:
         thread = threading.Thread(target=server.serve_forever)
@@ -359,6 +364,7 @@ def strict_s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[StrictStore]:
     thread.join()
 
 
+@pytest.mark.slow
 async def test_stores_with_stricter_rules_than_moto(
     node: Node, strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -387,6 +393,7 @@ async def test_stores_with_stricter_rules_than_moto(
     await spoil_and_restore(node, large.stored)
 
 
+@pytest.mark.slow
 async def test_the_bucket_is_in_the_host_name_where_the_store_or_the_user_asks_for_it(
     strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -418,6 +425,7 @@ async def test_the_bucket_is_in_the_host_name_where_the_store_or_the_user_asks_f
         await open_store("path").stored()
 
 
+@pytest.mark.slow
 async def test_a_restore_continues_after_its_connection_broke(
     node: Node, strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

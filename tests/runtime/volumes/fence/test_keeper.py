@@ -181,6 +181,7 @@ async def test_a_container_does_not_start_without_a_lease_and_starts_soon_after_
         assert machine.status.serves
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failover", ["auto", "manual"])
 async def test_no_container_with_copies_starts_before_its_daemon_has_heard_a_leader(failover, autojump_clock):
     machine = make_machine(failover)

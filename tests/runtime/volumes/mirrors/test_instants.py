@@ -116,6 +116,7 @@ async def test_a_freeze_ends_with_its_block(tmp_path, monkeypatch):
     assert [switch.read_text() for switch in switches] == ["0\n", "THAWED\n"]
 
 
+@pytest.mark.slow
 async def test_a_freeze_ends_although_the_daemon_stands_still(tmp_path, monkeypatch):
     monkeypatch.setattr(freezer, "LONGEST_S", 0.05)
     switch = tmp_path / "cgroup.freeze"
