@@ -24,13 +24,13 @@ def test_without_history(): pass
 """
 
 
-def git(folder, *words):
+def git(folder: Path, *words: str) -> str:
     environment = os.environ | {"GIT_CONFIG_GLOBAL": os.devnull}
     command = ["git", "-c", "user.name=Test", "-c", "user.email=test@example.com", *words]
     return subprocess.check_output(command, cwd=folder, env=environment, text=True).strip()
 
 
-def test_each_kind_of_checkout_gets_its_advice(tmp_path):
+def test_each_kind_of_checkout_gets_its_advice(tmp_path: Path) -> None:
     git(tmp_path, "init", "-q")
     for message in ("release", "later"):
         git(tmp_path, "commit", "-q", "--allow-empty", "-m", message)
@@ -53,11 +53,13 @@ def test_each_kind_of_checkout_gets_its_advice(tmp_path):
     ("options", "status", "summary"),
     [((), 0, "3 skipped: needs the git history"), (("--require-all",), 1, "1 failed, 1 passed, 2 errors")],
 )
-def test_missing_history_fails_a_run_only_with_require_all(tmp_path, options, status, summary):
+def test_missing_history_fails_a_run_only_with_require_all(
+    tmp_path: Path, options: tuple[str, ...], status: int, summary: str
+) -> None:
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/durations.json").write_text("{}")
     (tmp_path / "tests/test_old.py").write_text(READS_HISTORY)
-    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--rootdir", tmp_path, tmp_path, *options]
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", f"--rootdir={tmp_path}", str(tmp_path), *options]
     done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True)
     assert done.returncode == status, done.stdout + done.stderr
     assert summary in done.stdout

@@ -6,10 +6,10 @@ import random
 import pytest
 
 from tests.support.durations import format_report
-from tests.support.scheduling import SHARING, choose_batch, plan_batches
+from tests.support.scheduling import SHARING, Batch, choose_batch, plan_batches
 
 
-def make_record(seed):
+def make_record(seed: int) -> dict[str, float]:
     rng = random.Random(seed)
     sizes = {"api": (300, 4), "clients": (3, 30), "e2e": (70, 45), "integration": (60, 30), "sim": (40, 10)}
     return {
@@ -20,7 +20,7 @@ def make_record(seed):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_each_file_is_in_one_batch_and_only_sharing_files_are_together(seed):
+def test_each_file_is_in_one_batch_and_only_sharing_files_are_together(seed: int) -> None:
     record = make_record(seed)
     files = [*record, "tests/sim/test_unrecorded.py"]
     batches = plan_batches(files, record)
@@ -32,9 +32,10 @@ def test_each_file_is_in_one_batch_and_only_sharing_files_are_together(seed):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_workers_finish_together_and_both_kinds_of_tests_overlap(seed):
+def test_workers_finish_together_and_both_kinds_of_tests_overlap(seed: int) -> None:
     record = make_record(seed)
-    queued, running, now_s, mixed_s = plan_batches(record, record), [], 0.0, 0.0
+    running: list[tuple[float, str, Batch]] = []
+    queued, now_s, mixed_s = plan_batches(record, record), 0.0, 0.0
     while queued or running:
         while queued and len(running) < 5:
             batch = choose_batch(queued, [each for *_, each in running])
@@ -47,7 +48,7 @@ def test_workers_finish_together_and_both_kinds_of_tests_overlap(seed):
     assert mixed_s > 0.95 * now_s
 
 
-def test_the_report_shows_growth_as_a_share_on_a_machine_of_any_speed():
+def test_the_report_shows_growth_as_a_share_on_a_machine_of_any_speed() -> None:
     tests = {"tests/api/test_a.py::test_a": 10.0, "tests/sim/test_b.py::test_b": 10.0, "tests/sim/test_c.py::new": 20.0}
     recorded = {"tests/api/test_a.py": 1.0, "tests/sim/test_b.py": 1.0, "tests/api/test_not_run.py": 50.0}
     lines = [line.split() for line in format_report(tests, recorded)]
