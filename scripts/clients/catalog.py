@@ -92,9 +92,12 @@ def _client_type(name: str, kinds: Mapping[type[Struct], list[Use]], nouns: Mapp
             members[member.name] = _merged(members.get(member.name), member)
     senders = [info(kind) for kind in kinds if any(use.body for use in kinds[kind])]
     for member in members.values():
-        # Of several kinds of one thing, each has fields of its own.
-        if member.sent and not all(_has(sender, member.name) for sender in senders):
-            members[member.name] = replace(member, optional=True)
+        # A type that stands for several Structs can require only the fields that all of them have.
+        is_optional = member.sent and not all(_has(sender, member.name) for sender in senders)
+        may_be_absent = not all(_has(info(kind), member.name) for kind in kinds)
+        members[member.name] = replace(
+            member, optional=member.optional or is_optional, has_default=member.has_default or may_be_absent
+        )
     return ClientType(name, nouns[places[0].operation], tuple(kinds), tuple(members.values()), places)
 
 

@@ -163,8 +163,8 @@ class CatalogSource(Struct, frozen=True, kw_only=True):
     commit: str
     licence: str
     read_at: datetime | None
-    templates: int
-    warnings: list[str]
+    templates: int = 0
+    warnings: list[str] = field(default_factory=list)
 
 
 class CatalogSources(Struct, frozen=True, kw_only=True):

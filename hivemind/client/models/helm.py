@@ -6,7 +6,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hivemind.client.models.stacks import DeployedObject
 
@@ -17,7 +17,7 @@ class HelmRepository(Struct, frozen=True, kw_only=True):
     name: str
     url: str
     is_oci: bool
-    message: str
+    message: str = ""
 
 
 class HelmChart(Struct, frozen=True, kw_only=True):
@@ -28,12 +28,12 @@ class HelmChart(Struct, frozen=True, kw_only=True):
         app_version: of the program in the chart.
     """
 
-    name: str
-    version: str
-    app_version: str
-    description: str
-    deprecated: bool
-    archive: Any
+    name: str = ""
+    version: str = ""
+    app_version: str = ""
+    description: str = ""
+    deprecated: bool = False
+    archive: Any | None = None
 
 
 class HelmCharts(Struct, frozen=True, kw_only=True):
@@ -68,11 +68,11 @@ class HelmRelease(Struct, frozen=True, kw_only=True):
     version: str
     status: str
     revision: int
-    updated: str
-    message: str
-    notes: str
-    objects: list[DeployedObject]
-    warnings: list[str]
+    updated: str = ""
+    message: str = ""
+    notes: str = ""
+    objects: list[DeployedObject] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 class HelmHook(Struct, frozen=True, kw_only=True):

@@ -20,16 +20,16 @@ class Pipeline(Struct, frozen=True, kw_only=True):
 
     id: str
     name: str
-    namespace: str
-    repository_url: str
-    branch: str
-    created_at: datetime
-    updated_at: datetime
-    last_run_status: str | None
-    last_run_message: str | None
-    last_run_at: datetime | None
+    namespace: str = ""
+    repository_url: str = ""
+    branch: str = ""
+    created_at: datetime | None = None
+    updated_at: datetime | None = None
+    last_run_status: str | None = None
+    last_run_message: str | None = None
+    last_run_at: datetime | None = None
     owner: str | None = None
-    message: str
+    message: str = ""
     warnings: list[str] = field(default_factory=list)
 
 

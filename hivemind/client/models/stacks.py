@@ -63,13 +63,13 @@ class StackRun(Struct, frozen=True, kw_only=True):
         message: why the run failed, or what it waits for.
     """
 
-    id: str
-    number: int
-    status: str
+    id: str = ""
+    number: int = 0
+    status: str = ""
     commit_hash: str | None
     message: str
-    name: str
-    run_id: str
+    name: str = ""
+    run_id: str = ""
 
 
 class StackSource(Struct, frozen=True, kw_only=True):
@@ -128,18 +128,18 @@ class Stack(Struct, frozen=True, kw_only=True):
     """
 
     name: str
-    apps: int
-    running_apps: int
-    status: str
-    updated_at: datetime
+    apps: int = 0
+    running_apps: int = 0
+    status: str = ""
+    updated_at: datetime | None = None
     failed_updates: list[str] = field(default_factory=list)
     source: StackSource | None = None
     urls: list[str] = field(default_factory=list)
     message: str = ""
     protection: str = ""
     deployed_at: datetime | None = None
-    objects: list[DeployedObject]
-    warnings: list[str]
+    objects: list[DeployedObject] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
     checkpoint: str | None = None
 

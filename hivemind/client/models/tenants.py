@@ -6,7 +6,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class Tenant(Struct, frozen=True, kw_only=True):
@@ -15,11 +15,11 @@ class Tenant(Struct, frozen=True, kw_only=True):
     id: str
     name: str
     isolation_level: str
-    namespaces: list[str]
+    namespaces: list[str] = field(default_factory=list)
     created_at: datetime | None = None
     owner_id: str = ""
     status: str = ""
-    message: str
+    message: str = ""
     updated_at: datetime | None = None
 
 
