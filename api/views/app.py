@@ -139,6 +139,7 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
         unchecked: whether it serves without a check, so that its health was not observed; left out if not.
         message: why it does not run, for people.
         findings: what its node has found, for programs.
+        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
         retired: whether it is being removed; left out if not.
@@ -151,6 +152,7 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     message: str
     findings: list[FindingView]
     restart_count: int
+    unexpected_restarts: int
     started_at: str | None
     revision: int | None
     standby: bool
@@ -169,6 +171,7 @@ def _container(state: State, task: Task) -> AppContainer:
         message=why(state, task),
         findings=list_observed_findings(state, task, task.status),
         restart_count=task.status.restart_count,
+        unexpected_restarts=task.status.unexpected_restarts,
         started_at=time_or_none(task.status.started_at_s),
         revision=revision_number(state, task),
         standby=state.is_on_standby(task),
@@ -315,6 +318,10 @@ def _running(state: State, task: Task) -> bool:
     return task.wanted and task.status.state is TaskState.RUNNING and not out_of_sight(state, task)
 
 
+def _is_recycling(state: State, task: Task) -> bool:
+    return task.status.is_recycling and not out_of_sight(state, task)
+
+
 def _has_failed(task: Task) -> bool:
     return task.status.state is TaskState.FAILED or task.status.keeps_crashing or task.status.has_wrong_port
 
@@ -331,7 +338,7 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     if not wanted and (not app.spec.is_global or app.name in state.stopped_apps):
         return "scaled_down"
     replicas = [task for task in tasks if task.wanted]
-    working = sum(_running(state, task) and not _is_held_up(task) for task in replicas)
+    working = sum((_running(state, task) and not _is_held_up(task)) or _is_recycling(state, task) for task in replicas)
     if wanted and working >= wanted:
         return "running"
     failed = [task for task in replicas if _has_failed(task) or out_of_sight(state, task)]

@@ -103,6 +103,7 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
         retired: whether it is being removed.
         message: the reason for its state, for people.
         findings: what its node has found in the main container, for programs.
+        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
     """
 
     id: str
@@ -127,6 +128,7 @@ class ContainerItem(Struct, frozen=True, kw_only=True):
     ports: list[PortView]
     health: HealthView
     restart_count: int
+    unexpected_restarts: int
     exit_code: int | None
 
 
@@ -246,6 +248,7 @@ def container_item(state: State, task: Task) -> ContainerItem:
         ports=port_views(spec.ports, task),
         health=HealthView(health_word(state, task)),
         restart_count=status.restart_count,
+        unexpected_restarts=status.unexpected_restarts,
         exit_code=status.exit_code,
     )
 

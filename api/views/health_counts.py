@@ -159,6 +159,6 @@ def _is_unhealthy(task: Task) -> bool:
 
 
 def _has_ended_badly(task: Task) -> bool:
-    """Whether a container has ended, except one that has succeeded and will not be restarted."""
+    """Whether a container has ended, except one that has completed for good, or has exited cleanly."""
     state = task.status.state
-    return state.terminal and not (state is TaskState.COMPLETED and task.status.final)
+    return state.terminal and not (state is TaskState.COMPLETED and (task.status.final or task.status.is_recycling))

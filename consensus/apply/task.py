@@ -217,8 +217,10 @@ def _refuse_lost(node_id: str, status: NodeStatus) -> Refusal:
 
 
 def _change_status(draft: Draft, old: Task, task: Task) -> None:
-    if task.serving is not old.serving:
-        task = replace(task, serving_since_s=draft.time_s if task.serving else None)
+    # Otherwise a worker whose runs are shorter than the watch of its update would never pass it.
+    is_up = task.serving or task.is_recycling
+    if is_up is not (old.serving or old.is_recycling):
+        task = replace(task, serving_since_s=draft.time_s if is_up else None)
     draft.put_task(task)
     before, status = old.status, task.status
     if status.engine_id is not None and status.engine_id != before.engine_id:

@@ -566,6 +566,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Certificate, "directory"): 4,
     (IssueCertificate, "directory"): 4,
     (TaskStatus, "findings"): FINDINGS,
+    (TaskStatus, "excused_restarts"): 6,
     (NodeCondition, "domains"): FINDINGS,
     (CloudMachine, "stage"): FINDINGS,
     (CloudMachine, "failure"): FINDINGS,

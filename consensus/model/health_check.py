@@ -93,7 +93,8 @@ class HealthCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
         interval: the time between two checks.
         timeout: for one check.
         retries: the number of consecutive failures that make a container unhealthy. It is then restarted according to
-            the app's restart policy, or gets no requests if this is the readiness check.
+            the app's restart policy, or gets no requests if this is the readiness check. A Docker-style check waits 30
+            minutes before it restarts a container that has data or has not passed yet.
         start_period: the time after the start of a container in which failures do not count until a probe has passed.
     """
 

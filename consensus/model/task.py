@@ -89,6 +89,8 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         final: whether the task has ended and its restart policy does not start it again.
         findings: what `message` says, for programs; see `list_findings`. None without a message, and below feature
             level 5.
+        excused_restarts: the `restart_count` of the run that follows the last clean exit, which is one with code 0
+            after a steady run. Restarts up to this one do not count as failures. 0 below feature level 6.
     """
 
     state: TaskState = TaskState.PENDING
@@ -107,6 +109,21 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     finished_at_s: float | None = None
     final: bool = False
     findings: Findings | None = None
+    excused_restarts: int = 0
+
+    @property
+    def unexpected_restarts(self) -> int:
+        """The number of restarts since the one after the last clean exit."""
+        return max(0, self.restart_count - self.excused_restarts)
+
+    @property
+    def is_recycling(self) -> bool:
+        """Whether the container has exited cleanly and is starting again, like a worker with a time limit."""
+        if self.state is TaskState.COMPLETED:
+            return self.excused_restarts > self.restart_count
+        return 0 < self.excused_restarts == self.restart_count and (
+            self.state < TaskState.RUNNING or self.worst_health is Health.STARTING
+        )
 
     def list_findings(self) -> Findings:
         """Return the findings, also of a status that an older node has reported."""
@@ -166,7 +183,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """
         if self.state is TaskState.COMPLETED:
             return False
-        return self.state is TaskState.FAILED or self.restart_count > 0 or self.health is Health.UNHEALTHY
+        return self.state is TaskState.FAILED or self.unexpected_restarts > 0 or self.health is Health.UNHEALTHY
 
     def follows(self, other: TaskStatus) -> bool:
         """Whether this status may replace `other`: it is of a later run, or the same run has not gone backwards."""
@@ -180,7 +197,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         app: the name of the app; for an attempt, the owner of its run.
         revision: the log index at which the spec was stored. (app, revision) is the key of the spec.
         placement_message: why the task has no node.
-        serving_since_s: when the task last began to serve; None while it does not.
+        serving_since_s: when the task last began to serve; None while it does not. Recycling does not reset it.
         run: the id of the run that the task is an attempt of; "" for a replica. An attempt starts only once, and stays
             on its node until the run is forgotten.
         bound_to: the only node that the task may run on; "" for any.
@@ -283,12 +300,18 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.wanted and self.status.serves and (not self.containers or self.blocking_container is None)
 
     @property
+    def is_recycling(self) -> bool:
+        """Whether the main container or a sidecar is starting again after a clean exit, and all others work."""
+        down = [each for each in (self.status, *self.containers.values()) if not each.lets_replica_serve]
+        return self.wanted and bool(down) and all(each.is_recycling for each in down)
+
+    @property
     def failing(self) -> bool:
         """Whether the task counts against its revision: it is unhealthy, could not start, was restarted, or is held
-        for its wrong port."""
+        for its wrong port. A restart after a clean exit does not count."""
         status = self.status
-        ended = status.state in (TaskState.FAILED, TaskState.COMPLETED)
-        if ended or status.restart_count > 0 or self.health is Health.UNHEALTHY:
+        ended = status.state in (TaskState.FAILED, TaskState.COMPLETED) and not status.is_recycling
+        if ended or status.unexpected_restarts > 0 or self.health is Health.UNHEALTHY:
             return True
         if status.health is Health.UNREADY and status.has_wrong_port:
             return True

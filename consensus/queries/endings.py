@@ -31,7 +31,7 @@ def count_replicas_at_start(state: State, app: App) -> int:
 def has_ended(task: Task) -> bool:
     """Return whether waiting for the replica is in vain: it has ended for good, cannot start, or keeps crashing."""
     status = task.status
-    is_stuck = status.started_at_s is None or status.restart_count >= MOST_RESTARTS
+    is_stuck = status.started_at_s is None or status.unexpected_restarts >= MOST_RESTARTS
     return status.final or (status.state is TaskState.FAILED and is_stuck)
 
 

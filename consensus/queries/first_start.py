@@ -29,6 +29,6 @@ def describe_failed_start(state: State, app: App) -> str:
             return status.message
         is_late = (status.started_at_s or 0.0) - task.created_at_s >= LOOPS_FOR_S
         has_crashed = status.keeps_crashing or bool(status.exit_code)
-        if task.wanted and has_crashed and status.restart_count >= LOOPS_FROM and is_late:
+        if task.wanted and has_crashed and status.unexpected_restarts >= LOOPS_FROM and is_late:
             return f"{task.name}: {status.message}"
     return ""

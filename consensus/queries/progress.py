@@ -89,7 +89,7 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     if deployment.new_revisions:
         checked = state.specs[app.name, deployment.new_revision].is_checked
     least_s = strategy.min_healthy_s(checked=checked)
-    since = [find_serving_since_s(task, wall_s) for task in tasks if state.serves(task)]
+    since = [find_serving_since_s(task, wall_s) for task in tasks if state.serves(task) or task.is_recycling]
     # If the clock of the node that began the deployment is ahead, the first step does not wait until that time.
     step_is_ahead = deployment.step_at_s > wall_s + CLOCK_SKEW_S
     failing = [task for task in tasks if task.failing]

@@ -164,7 +164,7 @@ def _fails(task: Task) -> bool:
         return task.lacks_place
     if task.health in (Health.UNHEALTHY, Health.UNREADY) or status.has_wrong_port or status.keeps_crashing:
         return True
-    loops = status.restart_count >= _LOOPS_FROM
+    loops = status.unexpected_restarts >= _LOOPS_FROM
     if status.state is TaskState.FAILED:
         return loops or status.final or status.started_at_s is None
     if status.state < TaskState.RUNNING:
@@ -176,7 +176,7 @@ def _fails(task: Task) -> bool:
 def _is_steady(state: State, app: App, wall_s: float) -> bool:
     """Whether all restarted replicas have served for STEADY_S."""
     for task in _wanted(state, app):
-        if task.status.restart_count == 0 or task.status.final:
+        if task.status.unexpected_restarts == 0 or task.status.final:
             continue
         if task.serving_since_s is None or wall_s - task.serving_since_s < STEADY_S:
             return False

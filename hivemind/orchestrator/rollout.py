@@ -245,7 +245,7 @@ def _winner(state: State, deployment: Deployment) -> int:
 
     def rank(number: int) -> tuple[bool, float, int, int]:
         own = [task for task in tasks if task.revision == deployment.new_revisions[number]]
-        failures = sum(task.status.restart_count + task.failing for task in own)
+        failures = sum(task.status.unexpected_restarts + task.failing for task in own)
         assert isinstance(deployment.strategy, ABTesting)
         # Variants without replicas come last: nothing is known about them.
         return not own, failures / max(1, len(own)), -deployment.strategy.variants[number].percentage, number

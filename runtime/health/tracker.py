@@ -23,7 +23,8 @@ class HealthTracker:
     def __init__(self, rules: Rules, *, started_at_s: float, health: Health = Health.STARTING) -> None:
         self._rules = rules
         self._started_at_s = started_at_s
-        self._passed = health.serves
+        # Such a container only becomes unhealthy after a pass.
+        self._passed = health.serves or (rules.awaits_first_pass and health is Health.UNHEALTHY)
         self._passes = 0
         self.health = health
         self.consecutive_failures = 0

@@ -3,6 +3,7 @@
 lifecycle          pure: decides the next operation of one task; takes `inputs`, returns `effects`
 status             pure: how the reported status follows the container
 restarts           pure: whether, and after what pause, an exited container is restarted; `pauses`: all other pauses
+restart_grace      pure: how long a container may fail a Docker-style health check before it is restarted
 probing            pure: which health probes a task needs
 observations       pure: what closed ports and crash loops add to the results of the checks
 port_names         pure: replaces the names of ports in checks by their numbers

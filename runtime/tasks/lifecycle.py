@@ -63,7 +63,8 @@ from runtime.tasks.inputs import (
 from runtime.tasks.observations import Observations
 from runtime.tasks.pauses import Pauses
 from runtime.tasks.probing import Probing, checks_of, pre_stop_of
-from runtime.tasks.restarts import Restarts
+from runtime.tasks.restart_grace import RestartGrace
+from runtime.tasks.restarts import STEADY_AFTER_S, Restarts
 
 _ALIVE = ("running", "paused", "restarting")
 
@@ -109,6 +110,7 @@ class TaskLifecycle:
         self._verdict = Verdict(Health.UNKNOWN)
         self._service_messages: dict[str, str] = {}
         self._observations = Observations()
+        self._grace = RestartGrace()
         self._removed_reported = False
         # Whether the task had failed, or did not serve, when it was removed. The end of its log is then kept.
         self._has_failed = False
@@ -249,8 +251,10 @@ class TaskLifecycle:
             self._update(service_health=task_status.joined(results))
             return
         self._verdict = Verdict(verdict.health, verdict.message, verdict.findings)
-        self._update(health=self._combine(now_s).health)
         spec = self._spec
+        if spec is not None and self.container is not None and self._restarts_enabled:
+            self._verdict = self._grace.annotate(self._verdict, spec, self.container)
+        self._update(health=self._combine(now_s).health)
         if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
             # The container can still answer requests, so the replica first leaves the endpoints.
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + spec.drain_timeout_s)))
@@ -379,7 +383,8 @@ class TaskLifecycle:
 
         After a failed `post_start` it is stopped even if it will not be restarted.
         """
-        return self.status.health is Health.UNHEALTHY and (self._restarts_enabled or self._failed_post_start)
+        is_due = self.status.health is Health.UNHEALTHY and not self._grace.is_active
+        return is_due and (self._restarts_enabled or self._failed_post_start)
 
     @property
     def _failed_post_start(self) -> bool:
@@ -414,10 +419,10 @@ class TaskLifecycle:
             self._checks = container, self._spec, checks_of(self._spec, container)
         checks = self._checks[2]
         if task_status.is_new_start(self.status, container):
-            self._verdict, self._service_messages = first_verdict(checks), {}
+            self._verdict, self._service_messages, self._grace = first_verdict(checks), {}, RestartGrace()
             service_health = dict.fromkeys(self._service_checks, Health.STARTING)
             self.status = task_status.started(self.status, container, self._verdict.health, service_health)
-            self._effects += self._observations.note_start(self.status.restart_count, now_s)
+            self._effects += self._observations.note_start(self.status.unexpected_restarts, now_s)
         elif self._service_checks.keys() != (known := self.status.health_by_service).keys():
             # A service check was added or removed. The task serves until a new check finds it unhealthy.
             results = {name: known.get(name, Health.HEALTHY) for name in self._service_checks}
@@ -425,6 +430,8 @@ class TaskLifecycle:
         run = self.status.restart_count
         self._effects += self._observations.follow(self._verdict, checks, container, run)
         verdict = self._combine(now_s)
+        if self._restarts_enabled:
+            self._effects += self._grace.update(self._verdict, self._spec, container, now_s)
         message = verdict.message
         if self._service_checks and not message:
             message = next(filter(None, map(self._service_messages.get, self._service_checks)), "")
@@ -457,6 +464,10 @@ class TaskLifecycle:
         started_at_s = container.started_at_s or self.status.started_at_s
         self._update(exit_code=container.exit_code, started_at_s=started_at_s, finished_at_s=container.finished_at_s)
         self._schedule_restart(now_s, failed=failed, ran_s=0.0 if unhealthy else ran_s(container))
+        # Supervisors such as s6 exit with 0 when their program fails to start, so the exit code alone is no proof.
+        has_worked = ran_s(container) >= STEADY_AFTER_S and self._combine(now_s).health.serves
+        if has_worked and not failed and not self.status.final:
+            self._update(excused_restarts=self.status.restart_count + 1)
 
     def _advance_unwanted(self, now_s: float) -> None:
         if not self._permitted.remove:

@@ -24,7 +24,7 @@ def checks_of(spec: AppSpec, container: ContainerState) -> Checks | None:
     port = spec.first_tcp_port
     health = _health_plan(spec, container, port)
     startup, readiness, post_start = spec.startup_check, spec.readiness_check, spec.post_start
-    if health is not None and startup is None and (spec.written_volumes or container.writes):
+    if health is not None and startup is None and has_data(spec, container):
         health = await_first_pass(health)
     if startup is None and readiness is None and post_start is None:
         return None if health is None else Checks(health=health)
@@ -34,6 +34,11 @@ def checks_of(spec: AppSpec, container: ContainerState) -> Checks | None:
         health=health,
         readiness=None if readiness is None else check_plan(readiness, container, port),
     )
+
+
+def has_data(spec: AppSpec, container: ContainerState) -> bool:
+    """Return whether the container can write to a volume or to a path of its node."""
+    return bool(spec.written_volumes or container.writes)
 
 
 def _health_plan(spec: AppSpec, container: ContainerState, port: int | None) -> ProbePlan | None:

@@ -136,7 +136,10 @@ class StatusReporter:
         if state.feature_level < FIELDS_SINCE[TaskReport, "waits_for"]:
             reports = [replace(report, waits_for=None) for report in reports]
         if state.feature_level < FINDINGS:
-            reports = list(map(_drop_findings, reports))
+            # All nodes then read the findings from the messages.
+            reports = [_reset_fields(report, findings=None) for report in reports]
+        if state.feature_level < FIELDS_SINCE[TaskStatus, "excused_restarts"]:
+            reports = [_reset_fields(report, excused_restarts=0) for report in reports]
         attempt = await try_command(self._proposer, ReportTasks(self._node_id, reports, removed))
         if not attempt.is_answered:
             with trio.move_on_after(_RETRY_S):
@@ -155,7 +158,7 @@ class StatusReporter:
         return len(waiting) < MAX_BATCH and len(removed) < MAX_BATCH
 
 
-def _drop_findings(report: TaskReport) -> TaskReport:
-    """Return the report for a cluster with older nodes, in which all nodes read the findings from the messages."""
-    containers = {name: replace(status, findings=None) for name, status in report.containers.items()}
-    return replace(report, status=replace(report.status, findings=None), containers=containers)
+def _reset_fields(report: TaskReport, **defaults: object) -> TaskReport:
+    """Return the report for a cluster with older nodes, which do not know these fields of a status."""
+    containers = {name: replace(status, **defaults) for name, status in report.containers.items()}
+    return replace(report, status=replace(report.status, **defaults), containers=containers)

@@ -188,6 +188,7 @@ class AppContainer(Struct, frozen=True, kw_only=True):
         unchecked: whether it serves without a check, so that its health was not observed; left out if not.
         message: why it does not run, for people.
         findings: what its node has found, for programs.
+        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
         retired: whether it is being removed; left out if not.
@@ -200,6 +201,7 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     node_id: str | None = None
     findings: list[Finding] = field(default_factory=list)
     restart_count: int = 0
+    unexpected_restarts: int = 0
     started_at: datetime | None = None
     revision: int | None = None
     standby: bool = False
@@ -512,6 +514,7 @@ class Container(Struct, frozen=True, kw_only=True):
         retired: whether it is being removed.
         message: the reason for its state, for people.
         findings: what its node has found in the main container, for programs.
+        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
     """
 
     id: str
@@ -537,6 +540,7 @@ class Container(Struct, frozen=True, kw_only=True):
     retired: bool = False
     findings: list[Finding] = field(default_factory=list)
     finished_at: datetime | None = None
+    unexpected_restarts: int = 0
 
 
 class ReplicaContainer(Struct, frozen=True, kw_only=True):

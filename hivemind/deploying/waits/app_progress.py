@@ -162,7 +162,12 @@ def _is_ready(container: dict[str, Any]) -> bool:
 
 
 def _run(container: dict[str, Any]) -> tuple[str, int]:
-    return container["id"], container.get("restart_count", 0)
+    return container["id"], _count_restarts(container)
+
+
+def _count_restarts(container: dict[str, Any]) -> int:
+    """Return the restarts that indicate a failure. Nodes of older versions only report the total."""
+    return int(container.get("unexpected_restarts", container.get("restart_count", 0)))
 
 
 def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
@@ -170,7 +175,8 @@ def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
     if container.get("health") == "unready" and has_finding(container, FindingKind.WRONG_PORT):
         return True
     most = 0 if policy["policy"] == "no" else policy["max_attempts"] or MOST_RESTARTS
-    return container["status"] == "failed" and bool(container.get("restart_count", 0) >= most)
+    restarts = container.get("restart_count", 0) if policy["max_attempts"] else _count_restarts(container)
+    return container["status"] == "failed" and bool(restarts >= most)
 
 
 def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any], watch_s: float) -> float:
@@ -182,7 +188,7 @@ def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any], watch_s:
         return 0.0
     checks = (app.get(name) for name in ("health_check", "startup_check", "readiness_check"))
     is_checked = any(check and not check.get("disable") for check in checks)
-    needed_s = _PROOF_AFTER_RESTART_S if container["restart_count"] else 0.0 if is_checked else _PROOF_S
+    needed_s = _PROOF_AFTER_RESTART_S if _count_restarts(container) else 0.0 if is_checked else _PROOF_S
     needed_s = max(needed_s, watch_s)
     # The clocks of this machine and of the node may differ.
     return min(datetime.fromisoformat(container["started_at"]).timestamp() + needed_s - time.time(), needed_s)

@@ -130,3 +130,15 @@ async def test_the_awaited_task_is_reported_as_data_when_all_nodes_know_the_fiel
         assert compute_level(command) <= level
         stored = cluster.fsm.state.tasks[task]
         assert (stored.waits_for, stored.status.message) == (wait if level == LEVEL else None, sentence(wait))
+
+
+@pytest.mark.parametrize(("level", "reported_restarts"), [(5, 0), (6, 2)])
+async def test_clean_exits_are_reported_from_level_6(
+    autojump_clock: MockClock, level: int, reported_restarts: int
+) -> None:
+    async with reporting(1, level) as (cluster, reporter, (task,)):
+        status = replace(RUNNING, restart_count=2, excused_restarts=2)
+        reporter.put(task, status, containers={"side": status})
+        await trio.sleep(1)
+        stored = cluster.task(task)
+        assert stored.status == stored.containers["side"] == replace(status, excused_restarts=reported_restarts)

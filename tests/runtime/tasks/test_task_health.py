@@ -12,7 +12,7 @@ from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.tasks.effects import NoteEnd, RetryAt, Start, StartProbes, Stop, StopServiceProbes
 from runtime.tasks.inputs import ContainerEvent, Desired, Due, Failed, Permitted, Probed, Seen, Succeeded
-from tests.runtime.tasks.test_transitions import CHECKED, TASK, Bench, container, died
+from tests.runtime.tasks.test_transitions import TASK, WITH_LIVENESS, Bench, container, died
 
 SERVICE_CHECK = ServiceCheck(protocol="tcp", interval="1s")
 
@@ -152,8 +152,8 @@ def test_an_unhealthy_container_without_restarts_keeps_running() -> None:
 
 def test_a_container_unhealthy_before_a_daemon_restart_is_restarted_when_permitted() -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=Health.UNHEALTHY, engine_id="c1", started_at_s=100.0)
-    bench = Bench(CHECKED, status)
-    bench.give(Desired(bench.task, CHECKED), Seen(container()))
+    bench = Bench(WITH_LIVENESS, status)
+    bench.give(Desired(bench.task, WITH_LIVENESS), Seen(container()))
     bench.none(Stop)
     bench.give(Permitted(True, True))
     bench.only(Stop)

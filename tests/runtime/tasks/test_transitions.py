@@ -52,6 +52,8 @@ from runtime.tasks.pauses import RETRY_LAST_S
 SPEC = AppSpec(name="web", image="busybox:local", stop_grace_period="3s")
 CHECK = HealthCheck(command="true")
 CHECKED = AppSpec(name="web", image="busybox:local", health_check=CHECK)
+WITH_LIVENESS = replace(CHECKED, image_volumes="discard")
+"""As from a Kubernetes manifest, whose check restarts a container at once."""
 ACTIVE = AppSpec(
     name="web",
     image="busybox:local",
@@ -170,8 +172,8 @@ def test_a_running_container_is_adopted_as_the_same_run() -> None:
         port_map={80: 80},
         started_at_s=100.0,
     )
-    bench = Bench(CHECKED, status)
-    bench.give(Desired(bench.task, CHECKED), Seen(container()))
+    bench = Bench(WITH_LIVENESS, status)
+    bench.give(Desired(bench.task, WITH_LIVENESS), Seen(container()))
     checks = Checks(health=check_plan(CHECK, container(), None))
     assert bench.effects == [StartProbes(4, checks, Health.UNHEALTHY)]
     assert bench.status == status

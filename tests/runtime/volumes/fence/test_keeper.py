@@ -124,7 +124,8 @@ async def test_a_group_is_not_armed_while_a_container_without_a_fence_is_being_s
 
 
 async def test_a_late_lease_pauses_the_traffic_and_is_shown_but_restarts_nothing(autojump_clock):
-    machine = make_machine(health_check=HealthCheck(command="true", interval="1s", retries=1))
+    # A liveness check, as from Kubernetes, which restarts the container at once.
+    machine = make_machine(health_check=HealthCheck(command="true", interval="1s", retries=1), image_volumes="discard")
     async with machine.daemon():
         await trio.sleep(5)
         before, machine.answer_s = machine.list_running(), 60.0

@@ -240,7 +240,8 @@ type HealthCheck struct {
 	// Timeout: for one check.
 	Timeout Quantity `json:"timeout,omitempty"`
 	// Retries: the number of consecutive failures that make a container unhealthy. It is then restarted according to
-	// the app's restart policy, or gets no requests if this is the readiness check.
+	// the app's restart policy, or gets no requests if this is the readiness check. A Docker-style check waits 30
+	// minutes before it restarts a container that has data or has not passed yet.
 	Retries int `json:"retries,omitempty"`
 	// StartPeriod: the time after the start of a container in which failures do not count until a probe has passed.
 	StartPeriod Quantity `json:"start_period,omitempty"`
@@ -933,7 +934,9 @@ type AppContainer struct {
 	// Findings: what its node has found, for programs.
 	Findings     *[]Finding `json:"findings"`
 	RestartCount int        `json:"restart_count"`
-	StartedAt    *time.Time `json:"started_at"`
+	// UnexpectedRestarts: the restarts since the one after its last clean exit (code 0 after a steady run).
+	UnexpectedRestarts int        `json:"unexpected_restarts"`
+	StartedAt          *time.Time `json:"started_at"`
 	// Revision: the revision of the app's history that it runs; null for the one that a rollout brings.
 	Revision *int `json:"revision"`
 	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.

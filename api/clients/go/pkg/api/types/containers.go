@@ -33,7 +33,9 @@ type Container struct {
 	Ports        []Port          `json:"ports"`
 	Health       ContainerHealth `json:"health"`
 	RestartCount int             `json:"restart_count"`
-	ExitCode     *int            `json:"exit_code"`
+	// UnexpectedRestarts: the restarts since the one after its last clean exit (code 0 after a steady run).
+	UnexpectedRestarts int  `json:"unexpected_restarts"`
+	ExitCode           *int `json:"exit_code"`
 }
 
 // ContainerHealth is the health of a container.

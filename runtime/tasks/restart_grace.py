@@ -1,0 +1,78 @@
+"""Delays the restart of a container that fails a Docker-style health check. Pure.
+
+Docker never restarts an unhealthy container, so checks written for it may fail during a migration or in a maintenance
+mode. The container is still unhealthy at once, which stops its traffic, raises an alert and fails an update.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.model.anonymous_volume import keeps_image_volumes
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.task import Health
+from runtime.engine.base import ContainerState
+from runtime.health.checkup import Verdict
+from runtime.tasks.effects import Effect, RetryAt
+from runtime.tasks.probing import has_data
+
+GRACE_S = 1800.0
+"""How long the container must be unhealthy without interruption before it is restarted."""
+_NOTE = f"; it is restarted if its health check fails for {GRACE_S / 60:g} minutes"
+_SLOW_START = "; a slow start needs a longer `start_period`"
+
+
+def is_docker_style(spec: AppSpec) -> bool:
+    """Return whether the container's health check is Docker-style, rather than an explicit liveness check.
+
+    This is derived and not stored, so it also holds for the specs of earlier versions without replacing their replicas.
+    """
+    check = spec.health_check
+    if check is None:
+        return True
+    is_from_kubernetes = STACK_LABEL not in spec.labels and not keeps_image_volumes(spec)
+    has_separate_checks = spec.readiness_check is not None or _has_own_startup_check(spec)
+    return check.command is not None and not is_from_kubernetes and not has_separate_checks
+
+
+def _has_own_startup_check(spec: AppSpec) -> bool:
+    # A compose service that runs as a sidecar gets a copy of its health check if another one waits for it.
+    is_copy = STACK_LABEL in spec.labels and spec.startup_check == spec.health_check
+    return spec.startup_check is not None and not is_copy
+
+
+class RestartGrace:
+    """The grace period of one run of a container. It begins again when the daemon restarts.
+
+    Attributes:
+        is_active: whether the container is unhealthy, but must not be restarted yet.
+    """
+
+    def __init__(self) -> None:
+        self.is_active = False
+        self._has_passed = False
+        self._until_s: float | None = None
+
+    def update(self, verdict: Verdict, spec: AppSpec, container: ContainerState, now_s: float) -> list[Effect]:
+        """Apply the current verdict of the container's checks. Returns the timer for the end of the period."""
+        self._has_passed = self._has_passed or verdict.health.serves
+        if not self._applies(verdict, spec, container):
+            self.is_active, self._until_s = False, None
+            return []
+        if self._until_s is None:
+            self.is_active, self._until_s = True, now_s + GRACE_S
+            return [RetryAt(self._until_s)]
+        self.is_active = now_s < self._until_s
+        return []
+
+    def annotate(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> Verdict:
+        """Return a new verdict of the checks, with a message that explains the grace period if there is one."""
+        if not self._applies(verdict, spec, container):
+            return verdict
+        return replace(verdict, message=f"{verdict.message}{_NOTE}{'' if self._has_passed else _SLOW_START}")
+
+    def _applies(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> bool:
+        is_explicit = verdict.awaits_post_start or (verdict.awaits_startup and _has_own_startup_check(spec))
+        if verdict.health is not Health.UNHEALTHY or is_explicit:
+            return False
+        return is_docker_style(spec) and (has_data(spec, container) or not self._has_passed)
