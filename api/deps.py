@@ -25,6 +25,7 @@ from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.builds.gateway import BuildGateway
+from runtime.engine.image_facts import ImageFacts
 from runtime.engine.registry_login import RegistryLogins
 from runtime.gateway.client import ContainerGateway
 from runtime.node.node_vitals import NodeVitals
@@ -114,6 +115,9 @@ second argument is the namespace whose logins to registries are used.
 
 Raises ImageUnresolved, after a few seconds at most.
 """
+InspectImage = Callable[[str, str], Awaitable[ImageFacts | None]]
+"""What an image of a namespace declares; None if it cannot be read. The registry is asked if this node does not have
+the image and the name has a digest. Pulls nothing."""
 ImageVolumes = Callable[[str, str], Awaitable[Sequence[str] | None]]
 """The `VOLUME` paths of an image of a namespace; None if this node does not have the image. Pulls nothing."""
 
@@ -348,6 +352,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     explain_homeless: Callable[[State, str], Mapping[str, str]]
     resolve_image: ResolveImage
     image_volumes: ImageVolumes
+    inspect_image: InspectImage
     logins: RegistryLogins
     urls: UserUrls
     registry: AnswerRegistry

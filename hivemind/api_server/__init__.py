@@ -5,5 +5,6 @@ tls.py             its certificates, which change while the daemon runs; certifi
 upkeep.py          handing over the leadership, and backups of the state
 planning.py        where a deploy would place its replicas
 installer.py       the install script and the program for new machines
+image_inspector.py the volumes and ports that an image declares
 image_resolver.py  which image a name means in its registry now
 """

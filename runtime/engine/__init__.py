@@ -11,6 +11,7 @@ access        sets who may write to a volume; `sub_directories` creates director
 select        chooses and opens the node's engine
 reserve       limits all containers together, to keep memory and process ids for the node; `cgroups`: control groups
 env_file      variables with secret values
+image_facts   the volumes and ports that an image declares, also from its registry
 image_store   finds the directory of the engine's images
 emulation     the foreign architectures that this machine can emulate
 log_notices   notices in a log that say where lines are missing

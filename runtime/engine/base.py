@@ -269,6 +269,7 @@ class ImageRef(Struct, frozen=True, kw_only=True):
         digest: the registry's (`sha256:…`); None if the image is not from a registry.
         pulled: whether this request has brought the image to the engine.
         volumes: the paths of its `VOLUME` instructions.
+        ports: the TCP ports of its `EXPOSE` instructions, the lowest first.
         env: its variables whose names begin with PG, which describe a PostgreSQL.
     """
 
@@ -278,6 +279,7 @@ class ImageRef(Struct, frozen=True, kw_only=True):
     health_check: ImageCheck | None = None
     pulled: bool = False
     volumes: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
     env: Mapping[str, str] = {}
 
 

@@ -15,7 +15,7 @@ import math
 import re
 from collections.abc import Callable, Mapping
 from contextlib import aclosing
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import anyio
 import anyio.to_thread
@@ -69,12 +69,15 @@ class Descriptor(Struct, frozen=True, rename="camel"):
     digest: str
     size: int
     media_type: str = ""
+    platform: dict[str, Any] | None = None
 
 
 class Manifest(Struct, frozen=True):
-    """An image or another artifact. An index has no layers."""
+    """An image or another artifact. An index has only `manifests`."""
 
     layers: list[Descriptor] | None = None
+    config: Descriptor | None = None
+    manifests: list[Descriptor] | None = None
 
 
 class _Tags(Struct, frozen=True):

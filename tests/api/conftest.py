@@ -60,6 +60,7 @@ from runtime.container_access import (
     NodeUnreachable,
 )
 from runtime.databases import services as databases
+from runtime.engine.image_facts import ImageFacts
 from runtime.gateway.local import FORMER, NODE_HISTORY
 from runtime.history.sampler import READ_USAGE
 from runtime.history.usage import Usage, UsageQuery, UsageSeries
@@ -450,6 +451,7 @@ class FakeRegistry:
 
     def __init__(self) -> None:
         self.images: dict[str, str | Exception] = {}
+        self.facts: dict[str, ImageFacts] = {}
         self.asked: list[str] = []
 
     async def __call__(self, image: str, namespace: str) -> ImageFound | None:
@@ -459,6 +461,9 @@ class FakeRegistry:
         if isinstance(digest, Exception):
             raise digest
         return None if digest is None else ImageFound(digest, ["amd64"])
+
+    async def inspect(self, image: str, namespace: str) -> ImageFacts | None:
+        return self.facts.get(image)
 
 
 class FakeImages:
@@ -639,6 +644,7 @@ class World:
             builder=FakeBuilds(),
             registry=self._serve_registry,
             installer=None,
+            inspect_image=self.registry.inspect,
             image_volumes=self._find_image_volumes,
             exports=self.exports,
             cloud=self.cloud,

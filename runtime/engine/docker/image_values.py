@@ -5,7 +5,6 @@ Source: Engine API, ImageInspect, ImageCreate, DistributionInspect.
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -23,6 +22,7 @@ from runtime.engine.docker_api.answers import (
     PullStep,
     decoded,
 )
+from runtime.engine.image_facts import parse_facts
 
 _SINCE_IDENTITY = (1, 53)
 """Since this API version, an image without `Identity` was neither pulled nor pushed."""
@@ -33,20 +33,17 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
     """From GET /images/{name}/json."""
     image = decoded(Image, document)
     digests = image.repo_digests or []
-    variables = (text.partition("=") for text in (image.config or ImageConfig()).env or ())
+    config = image.config or ImageConfig()
+    facts = parse_facts(config.volumes, config.exposed_ports, config.env)
     return ImageRef(
         image_id=image.id,
         digest=digests[0].partition("@")[2] if digests else None,
         architecture=image.architecture,
-        health_check=_image_check(image.config or ImageConfig()),
-        volumes=_volume_paths(image.config or ImageConfig()),
-        env={name: value for name, _, value in variables if name.startswith("PG")},
+        health_check=_image_check(config),
+        volumes=facts.volumes,
+        ports=facts.ports,
+        env=facts.env,
     )
-
-
-def _volume_paths(config: ImageConfig) -> tuple[str, ...]:
-    """The `VOLUME` paths as the engine mounts them: a relative one begins at the root."""
-    return tuple(sorted({posixpath.normpath("/" + path.lstrip("/")) for path in config.volumes or ()}))
 
 
 def _image_check(config: ImageConfig) -> ImageCheck | None:

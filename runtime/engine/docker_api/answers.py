@@ -243,6 +243,7 @@ class ImageConfig(Struct, rename="pascal"):
     shell: list[str] | None = None
     env: list[str] | None = None
     volumes: dict[str, Any] | None = None
+    exposed_ports: dict[str, Any] | None = None
 
 
 class RootFs(Struct, rename="pascal"):

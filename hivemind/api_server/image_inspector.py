@@ -1,0 +1,57 @@
+"""The volumes and ports that an image declares, from this node's engine or else from the image's registry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import httpx2
+import structlog
+import trio
+
+from consensus.model.image import digest_in, repository
+from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, INSPECT_TIMEOUT_S
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
+from runtime.engine.image_facts import ImageFacts, fetch_facts
+from runtime.engine.registry_client import RegistryClient, RegistryError
+from runtime.engine.registry_login import RegistryLogins
+
+log = structlog.get_logger()
+
+_MOST_CACHED = 256
+
+
+class ImageInspector:
+    """Implements `api.deps.InspectImage`. `name_on_engine` is that of `ImagePulls`."""
+
+    def __init__(self, engine: Engine, logins: RegistryLogins, name_on_engine: Callable[[str, str], str]) -> None:
+        self._engine = engine
+        self._logins = logins
+        self._name_on_engine = name_on_engine
+        # Docker Hub counts each read as a pull. The key has the namespace, whose login gave access.
+        self._cache: dict[tuple[str, str], ImageFacts] = {}
+
+    async def __call__(self, image: str, namespace: str) -> ImageFacts | None:
+        with trio.move_on_after(INSPECT_TIMEOUT_S), suppress(EngineError):
+            local = await self._engine.ensure_image(self._name_on_engine(image, namespace), policy="never")
+            return ImageFacts(volumes=local.volumes, ports=local.ports, env=local.env)
+        key = image, namespace
+        if key not in self._cache and digest_in(image) and (facts := await self._fetch(image, namespace)) is not None:
+            self._cache[key] = facts
+            if len(self._cache) > _MOST_CACHED:
+                del self._cache[next(iter(self._cache))]
+        return self._cache.get(key)
+
+    async def _fetch(self, image: str, namespace: str) -> ImageFacts | None:
+        host, _, path = repository(image).partition("/")
+        try:
+            with trio.fail_after(ANSWER_TIMEOUT_S):
+                login = await self._logins.login_for(image, namespace)
+                given = (None, None) if login is None else (login.username, login.password)
+                async with httpx2.AsyncClient(timeout=None) as http:
+                    return await fetch_facts(RegistryClient(http, host, *given, patience_s=0.0), path, digest_in(image))
+        except (RegistryError, EngineError, trio.TooSlowError, httpx2.InvalidURL, ValueError) as error:
+            # The last two: the environment names a proxy that the HTTP client cannot use.
+            log.warning("image_not_inspected", image=image, reason=str(error) or "the registry did not answer in time")
+            return None

@@ -1,0 +1,64 @@
+"""What the configuration of an image declares, and how to read it from a registry without pulling the image."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from runtime.engine.registry_client import MAX_DOCUMENT_BYTES, RegistryClient, RegistryError
+
+
+class ImageFacts(Struct, frozen=True, kw_only=True):
+    """The declarations of an image.
+
+    Attributes:
+        volumes: the paths of its `VOLUME` instructions.
+        ports: the TCP ports of its `EXPOSE` instructions, the lowest first.
+        env: its variables whose names begin with PG, which describe a PostgreSQL.
+    """
+
+    volumes: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
+    env: Mapping[str, str] = {}
+
+
+class _Process(Struct, frozen=True, rename="pascal"):
+    volumes: dict[str, Any] | None = None
+    exposed_ports: dict[str, Any] | None = None
+    env: list[str] | None = None
+
+
+class _Config(Struct, frozen=True):
+    config: _Process | None = None
+
+
+def parse_facts(volumes: Iterable[str] | None, ports: Iterable[str] | None, env: Iterable[str] | None) -> ImageFacts:
+    """The arguments are `Volumes`, `ExposedPorts` and `Env` of an image's configuration."""
+    texts = (text.removesuffix("/tcp") for text in ports or ())
+    numbers = {int(text) for text in texts if text.isdecimal() and len(text) <= 5}
+    variables = (text.partition("=") for text in env or ())
+    return ImageFacts(
+        # The engine mounts a relative path from the root.
+        volumes=tuple(sorted({posixpath.normpath("/" + path.lstrip("/")) for path in volumes or ()})),
+        ports=tuple(sorted(number for number in numbers if 0 < number < 65536)),
+        env={name: value for name, _, value in variables if name.startswith("PG")},
+    )
+
+
+async def fetch_facts(client: RegistryClient, repository: str, digest: str) -> ImageFacts:
+    """Return the facts of an image, or of the first Linux image in an index. Raises RegistryError."""
+    manifest = await client.fetch_manifest(repository, digest)
+    if inner := [each for each in manifest.manifests or () if each.platform and each.platform.get("os") == "linux"]:
+        manifest = await client.fetch_manifest(repository, inner[0].digest)
+    if manifest.config is None:
+        raise RegistryError("has no Linux image with this name")
+    content = await client.fetch_blob(repository, manifest.config, max_bytes=MAX_DOCUMENT_BYTES)
+    try:
+        process = msgspec.json.decode(content, type=_Config).config or _Process()
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise RegistryError(f"sent no valid image configuration: {error}") from None
+    return parse_facts(process.volumes, process.exposed_ports, process.env)
