@@ -26,6 +26,7 @@ from api.views.backup import (
     ScheduleBody,
     backup_schedule_detail,
     backup_schedule_item,
+    warn_of_retention,
 )
 from api.views.fields import same_fields
 from consensus.commands import (
@@ -173,7 +174,11 @@ async def create(call: Call) -> Response:
         volume = qualified(namespace, volume)
     spec = replace(_spec(call, body), volume=call.resolve_key("volumes", volume))
     await call.propose(CreateBackupSchedule(_complete_dump(call, spec, None, approve=True)))
-    return Response(Message(name=short(body.name), message="Backup schedule created successfully"), status=201)
+    row = call.state.volumes.get(spec.volume)
+    warnings = [] if row is None else warn_of_retention(spec, row.namespace)
+    return Response(
+        Message(name=short(body.name), message="Backup schedule created successfully", warnings=warnings), status=201
+    )
 
 
 async def update(call: Call) -> Response:
@@ -188,7 +193,8 @@ async def update(call: Call) -> Response:
         volume = find_or_make_key(map_namespaces(call.state, "volumes"), namespace, short(spec.volume))
         spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
-    return Response(Message(name=short(known.name), message="Backup schedule updated successfully"))
+    warnings = warn_of_retention(spec, namespace)
+    return Response(Message(name=short(known.name), message="Backup schedule updated successfully", warnings=warnings))
 
 
 async def delete(call: Call) -> Response:

@@ -16,10 +16,11 @@ from consensus.model.backup import (
     BackupTiming,
     DirectoryTarget,
     Dump,
+    Retention,
     S3Place,
     S3Target,
 )
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.schedule import next_due_s
 from consensus.store.state import State
 
@@ -83,6 +84,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
         verification: the status of the last one, as `status`; null before the first.
         verified_at: when the last verification has ended.
         owner: the user for whom it acts; null if there is none.
+        warnings: about its settings, such as a missing retention.
     """
 
     name: str
@@ -107,6 +109,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
     verification: str | None = None
     verified_at: str | None = None
     owner: str | None = None
+    warnings: list[str] = []
 
 
 class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
@@ -115,6 +118,13 @@ class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
     last: BackupResultItem | None
     spec: ScheduleBody
     last_verification: BackupResultItem | None = None
+
+
+def warn_of_retention(spec: BackupTiming, namespace: str) -> list[str]:
+    if spec.keep != Retention():
+        return []
+    command = f"hivemind volume backup-schedule update {in_command(spec.name, namespace)} --keep-count N"
+    return [f"backup schedule {short(spec.name)} has no retention, so its target fills up; `{command}` sets one"]
 
 
 def _target_text(spec: BackupSpec) -> str:
@@ -161,6 +171,7 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         updated_at=format_utc(schedule.updated_at_s),
         verification=_status(schedule.verifying, schedule.last_verification),
         verified_at=None if schedule.last_verification is None else format_utc(schedule.last_verification.ended_at_s),
+        warnings=warn_of_retention(spec, state.volumes[spec.volume].namespace),
         owner=name_owner(state, "backup-schedule", spec.name),
     )
 

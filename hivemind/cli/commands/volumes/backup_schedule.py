@@ -17,7 +17,7 @@ from hivemind.cli.specs.app_spec import merge, pick_given
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_warnings, show
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -139,7 +139,8 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
         if not body.get(required):
             flag = "--directory or --s3-bucket" if required == "target" else f"--{required}"
             raise click.UsageError(f"{flag} is required (or `{required}` in the file)")
-    show(session.output, session.ask(lambda client: client.post("/backup-schedules", body)))
+    answer = session.ask(lambda client: client.post("/backup-schedules", body))
+    show(session.output, print_warnings(session.output, answer))
 
 
 @backup_schedule.command()
@@ -173,7 +174,7 @@ def update(
         changed |= {"verify_schedule": None} if no_verify else {}
         return await client.put(f"/backup-schedules/{path_part(name)}", changed)
 
-    show(session.output, session.ask(work))
+    show(session.output, print_warnings(session.output, session.ask(work)))
 
 
 add_list(

@@ -27,6 +27,7 @@ const COLUMNS = [
 
 /** What is too long for a cell. @param {any} one */
 const describe = (one) => html`${(one.status === "failed" ? one.last_error : one.skipped) && html`<p class="problem">${prose(one.status === "failed" ? one.last_error : one.skipped)}</p>`}
+  ${one.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}
   <p class="faint">${one.contents === "files" ? "Files" : `${one.contents} dump`} to <code>${one.target}</code>, at <code>${one.schedule}</code></p>`;
 
 /** @param {{volume?: any, namespace?: string}} props with neither: those of all volumes */
