@@ -11,7 +11,11 @@ ask() { run --execute="$1" </dev/null; }
 is_ready() {
   # The image's first server, which only makes the database, has no network, and at first no password.
   case $(ask 'SELECT @@skip_networking' 2>&1) in
-    1 | *'ERROR 2'[0-9][0-9][0-9]* | *'ERROR 1045'*) return 1 ;;
+    1 | *'ERROR 2'[0-9][0-9][0-9]*) return 1 ;;
+    *'ERROR 1045'*)
+      # In linuxserver's image, root has its password only for other hosts.
+      [ "$user" = root ] && [ "$(MYSQL_PWD='' && ask 'SELECT @@skip_networking' 2>/dev/null)" = 0 ] && MYSQL_PWD=''
+      ;;
   esac
 }
 
