@@ -9,4 +9,4 @@ from consensus.model.http_route import NO_TIMEOUT
 TRAEFIK_DEFAULTS: Mapping[str, str] = {"timeout": NO_TIMEOUT}
 """The route fields whose default differs in Traefik. It waits for a response without a limit."""
 ASSUMED_PORT = 80
-"""The container port if a file names none. Traefik uses the image's ``EXPOSE``, which is unknown before the pull."""
+"""The container port if a file names none, and the image's ``EXPOSE``, which Traefik uses, is unknown."""

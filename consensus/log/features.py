@@ -291,6 +291,8 @@ DATABASES = 5
 """From this level on, an app can be a database, whose commits a copy confirms."""
 CATALOG = 5
 """From this level on, the cluster keeps collections of templates."""
+ADAPTED_TEMPLATES = 6
+"""From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
 CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

@@ -30,6 +30,8 @@ services:
       - ADMIN_PASSWORD=$SERVICE_PASSWORD_ADMIN
       - GREETING=${{GREETING:?}}
       - SERVICE_URL_WHO_8080
+    ports: ["22222:22"]
+    volumes: ["data:/data"]
 """,
 }
 """The cluster's templates."""

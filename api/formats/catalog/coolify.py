@@ -21,7 +21,6 @@ from api.formats.catalog.values import (
     make_user,
     sign_token,
 )
-from api.formats.route_defaults import ASSUMED_PORT
 
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
@@ -142,24 +141,26 @@ def _add_routes(
         host = _name_host(values, name, name == main)
         if (host, path.rstrip("/")) not in layout.routes:
             port = domain["port"] or known_ports.get((service, name))
-            port = port or _guess_port(layout, service, host, usual_port, is_main=name == main)
-            layout.add_route(service, host, port, path, strips=service not in _KEEPS_PATH)
+            is_main, strips = name == main, service not in _KEEPS_PATH
+            port = port or _find_own_port(layout, service, usual_port, is_main=is_main)
+            # For an image that cannot be read. The port in the header is that of the main service.
+            checked = [] if is_main else _CHECKED_PORT.findall(str(layout.services[service].get("healthcheck")))
+            likely = checked[0] if checked and usual_port not in checked else usual_port
+            layout.add_route(
+                service, host, port, path, strips=strips, likely_port=likely, has_evidence=is_main or bool(checked)
+            )
         address = host + path.rstrip("/")
         addresses[name] = min(addresses.get(name, address), address, key=len)
     return addresses
 
 
-def _guess_port(layout: Layout, service: str, host: str, usual_port: str, *, is_main: bool) -> str:
-    """Return the port for a domain that names none. Coolify uses the image's, which is unknown before the pull."""
+def _find_own_port(layout: Layout, service: str, usual_port: str, *, is_main: bool) -> str:
+    """Return the port that the service itself names for a domain without one; "" leaves it to the image."""
     exposed = [str(each).partition("/")[0] for each in layout.list_items(service, "expose")]
-    if is_main:
-        return usual_port or next(iter(exposed), str(ASSUMED_PORT))
-    # The port in the header is that of the main service.
-    if own := exposed or _CHECKED_PORT.findall(str(layout.services[service].get("healthcheck"))):
-        return usual_port if usual_port in own else own[0]
-    port = usual_port or str(ASSUMED_PORT)
-    layout.warnings.append(f"route {host}: the template names no port of service {service}, so {port} is assumed")
-    return port
+    # A setting may have moved the app from the image's port to the header's.
+    if is_main and usual_port and (exposed or usual_port in re.findall(r"\w+", str(layout.services[service]))):
+        return usual_port
+    return usual_port if usual_port in exposed else next(iter(exposed), "")
 
 
 def _list_endpoints(layout: Layout, used: Container[str]) -> Iterator[_Endpoint]:

@@ -34,7 +34,6 @@ from api.formats.catalog.values import (
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.stored_variables import write_variables
-from api.formats.route_defaults import ASSUMED_PORT
 from consensus.model.expansion import Allowance, check_depth
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
@@ -58,7 +57,7 @@ class _Meta(Struct, frozen=True):
 
 class _Domain(Struct, frozen=True, rename="camel"):
     service_name: str = ""
-    port: int | str = ASSUMED_PORT
+    port: int | str = ""
     host: str = "${domain}"
     path: str = ""
     strip_path: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 
 import trio
@@ -13,7 +14,10 @@ from msgspec.structs import asdict, replace
 
 from api.dispatch.call import Call
 from api.formats.apply.wanted import Wanted
+from api.formats.catalog.adapting import adapt
+from api.formats.catalog.backups import plan_backups
 from api.formats.catalog.checks import list_problems
+from api.formats.catalog.images import Images
 from api.formats.catalog.layout import BrokenTemplate, Layout
 from api.formats.catalog.merging import describe_changes, merge_files
 from api.formats.catalog.model import (
@@ -24,7 +28,9 @@ from api.formats.catalog.model import (
     TemplateStack,
     TemplateStacksAnswer,
 )
-from api.formats.catalog.protection import add_protection, can_protect, describe_protection, plan_backups
+from api.formats.catalog.mounts import map_storage, warn_of_moved_data, warn_of_storage
+from api.formats.catalog.ports import list_published, warn_of_old_ports
+from api.formats.catalog.protection import describe_copies, describe_pool, describe_unprotected, plan_volumes
 from api.formats.catalog.records import Record, Version, load_record, mark_files, plan_record
 from api.formats.catalog.sources import Catalog, list_sources
 from api.formats.catalog.templates import Template, list_templates
@@ -36,7 +42,7 @@ from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import load_variables, plan_variables
 from api.formats.helm.releases import SEE_VALUES
-from api.http.errors import ApiError, Conflict, InvalidRequest, translate_refusal
+from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
 from api.views.stack import apps_by_stack, list_stack_names
 from consensus.log.features import CATALOG
 from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
@@ -50,6 +56,7 @@ from consensus.store.tables import list_keys
 
 _SENT = "folder"
 """The source of a template that came with the request."""
+_TAKEN_PORT = re.compile(r"host_port \S+ is published")
 
 
 class _Project(Struct, frozen=True):
@@ -59,14 +66,6 @@ class _Project(Struct, frozen=True):
     wanted: Wanted
 
 
-class _Rendered(Struct, frozen=True):
-    """A template's files before the user's changes, with their `checks.list_problems`."""
-
-    files: ComposeFiles
-    layout: Layout
-    problems: list[str]
-
-
 async def describe_template(call: Call, template: Template) -> TemplateDetail:
     source = next((each for each in list_sources(call) if each.name == template.item.source), None)
     url, commit = ("", "") if source is None else (source.url, source.commit)
@@ -74,8 +73,7 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
     stack = _name_stack(template)
     values = Values(stack, "", call.now_s)
     try:
-        rendered = await trio.to_thread.run_sync(partial(_render, call.state, template, values, protects=False))
-        wanted = (await trio.to_thread.run_sync(_read, call.state, stack, rendered.files, {})).wanted
+        layout, wanted = await trio.to_thread.run_sync(_render, call.state, template, values)
     except InvalidRequest as error:
         return replace(detail, problem=error.message.removeprefix(f"template {template.item.id}: "))
     return replace(
@@ -84,6 +82,7 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
         needs_domain=bool(values.hosts) or values.can_use_domain,
         variables=list(values.variables.values()),
         images={name: app.image for name, app in wanted.apps.items()},
+        ports=list_published(layout),
         wants=list_wants(call.state, stack, wanted),
     )
 
@@ -103,10 +102,8 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     values = Values(
         stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored, installed=installed
     )
-    protect = record.protect if body.protect is None else body.protect
-    protect = (can_protect(state, stack) or None) if protect is None else protect
     try:
-        rendered = await trio.to_thread.run_sync(partial(_render, state, template, values, protects=bool(protect)))
+        layout, upstream = await trio.to_thread.run_sync(_render, state, template, values)
     except InvalidRequest as error:
         raise InvalidRequest(error.message + await _suggest_others(call, template)) from None
     _check_values(body.values, values)
@@ -119,26 +116,41 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         fields = (each.name if each.name == "domain" else f"values.{each.name}" for each in missing)
         raise InvalidRequest(f"{', '.join(fields)}: required by template {template.item.id}")
 
-    new = rendered.files
+    images, is_new = Images(call, stack), not _has_content(state, stack)
+    await images.read(upstream)
+    with _naming(template, BrokenTemplate):
+        record = await trio.to_thread.run_sync(
+            partial(adapt, state, stack, layout, upstream, images=images, body=body, record=record, is_new=is_new)
+        )
+    new = mark_files(await trio.to_thread.run_sync(layout.write), template.item.id)
     files, notes, base = new, list(_warn_of_new_values(values, record, stored)), record.find_version(own)
     if own is not None and base is not None:
         files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
         notes += conflicts
     project = await trio.to_thread.run_sync(_read, state, stack, files, list_present(state, stack))
     # Neither what the user has corrected nor what the user has added is a problem of the template.
-    left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, rendered.layout.hints))
-    notes += [*rendered.layout.warnings, *(each for each in rendered.problems if each in left)]
-    backups, on_backups = plan_backups(state, stack, project.wanted, body.backups) if body.backups else ({}, [])
-    changed = Record(
-        template=template.item.id, domain=domain, values=values.plain, protect=protect, versions=record.versions
-    )
+    problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
+    left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, layout.hints))
+    notes += [*layout.warnings, *(each for each in problems if each in left)]
+    await images.read(project.wanted)
+    storage = await trio.to_thread.run_sync(map_storage, project.wanted, images.facts)
+    volumes = await trio.to_thread.run_sync(plan_volumes, state, stack, project.wanted, storage)
+    backups = plan_backups(state, stack, volumes, storage, body.backups, is_new=is_new)
+    notes += await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, project.wanted, images.facts))
+    notes += [
+        *warn_of_storage(project.wanted, storage),
+        *warn_of_old_ports(project.wanted, body.ports),
+        *backups.warnings,
+    ]
+    changed = replace(record, template=template.item.id, domain=domain, values=values.plain)
     more = {
         **plan_variables(call, stack, values.secret),
         **plan_record(call, stack, changed.add_version(Version(template.revision, new))),
-        **backups,
+        **backups.operations,
     }
     order = StackBody(compose=project.read.compose, source=project.read.source, dry_run=body.dry_run, stage=body.stage)
-    done = await deploy_project(call, stack, order, list(values.secret.items()), more)
+    with _suggesting_ports():
+        done = await deploy_project(call, stack, order, list(values.secret.items()), more)
     # The values of a plan for a new stack are thrown away.
     known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
     routes = [route for app in project.wanted.apps.values() for route in app.routes]
@@ -149,7 +161,12 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         logins=list(_describe_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
         instructions=template.instructions,
         wants=list_wants(state, stack, project.wanted),
-        protection=[*describe_protection(project.wanted, is_declined=protect is False), *on_backups],
+        protection=[
+            *describe_copies(volumes, may_get_copies=record.protect is None),
+            *describe_pool(state, volumes),
+            *backups.sentences,
+            *describe_unprotected(project.wanted, storage),
+        ],
         diff="" if own is None else await trio.to_thread.run_sync(describe_changes, own, files),
         objects=done.objects,
         warnings=[*notes, *project.read.warnings, *done.warnings],
@@ -260,17 +277,31 @@ def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str
             yield f"{name} changes, but a program that has stored it at its first start, as databases do, keeps the old"
 
 
-def _render(state: State, template: Template, values: Values, *, protects: bool) -> _Rendered:
-    """Return the template's files. This blocks. Raises InvalidRequest."""
+@contextmanager
+def _naming(template: Template, *kinds: type[Exception]) -> Iterator[None]:
+    """Raise errors of these `kinds` as an InvalidRequest that names the template."""
     try:
-        layout = template.lay_out(values)
-        # Also without protection, so that an error names the template.
-        wanted = _read(state, values.stack, layout.write(), {}).wanted
-        if protects:
-            add_protection(layout, wanted)
-    except (BrokenTemplate, InvalidRequest) as error:
+        yield
+    except kinds as error:
         raise InvalidRequest(f"template {template.item.id}: {str(error).removeprefix('file: ')}") from None
-    return _Rendered(mark_files(layout.write(), template.item.id), layout, list_problems(wanted, values, layout.hints))
+
+
+@contextmanager
+def _suggesting_ports() -> Iterator[None]:
+    try:
+        yield
+    except* Conflict as errors:
+        message = translate(errors).message
+        if not _TAKEN_PORT.search(message):
+            raise
+        raise Conflict(f"{message}; choose another with `ports`, as in `--port TEMPLATE_PORT=NEW_PORT`") from None
+
+
+def _render(state: State, template: Template, values: Values) -> tuple[Layout, Wanted]:
+    """Return the template's project as its author has it. This blocks. Raises InvalidRequest."""
+    with _naming(template, BrokenTemplate, InvalidRequest):
+        layout = template.lay_out(values)
+        return layout, _read(state, values.stack, layout.write(), {}).wanted
 
 
 def _read(state: State, stack: str, files: ComposeFiles, present: Mapping[str, set[str]]) -> _Project:

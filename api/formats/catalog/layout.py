@@ -14,9 +14,11 @@ from msgspec import Struct
 from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.routes import EXTENSION
 from api.formats.compose.stored_variables import write_variables
-from api.formats.route_defaults import TRAEFIK_DEFAULTS
+from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
+from consensus.model.expansion import Allowance, TooLarge
 
 T = TypeVar("T")
 Service = dict[str, Any]
@@ -40,6 +42,14 @@ class About(Struct, frozen=True, kw_only=True):
     is_ignored: bool = False
 
 
+class Guess(Struct, frozen=True):
+    """The route at `position` of a service, which names no port. `has_evidence`: whether the template suggests one."""
+
+    service: str
+    position: int
+    has_evidence: bool
+
+
 class Layout:
     """A project in the making. Methods raise BrokenTemplate.
 
@@ -47,6 +57,7 @@ class Layout:
         document: the compose file, with `services` and `volumes`.
         variables: those of ``.env``.
         routes: the ports of the routes that were added, by host and path.
+        guesses: the routes whose ports should be those of their images.
         hints: by host, how the user can move a route below the domain.
         warnings: about what the reader had to guess or could not do.
     """
@@ -67,7 +78,16 @@ class Layout:
         self._files: dict[str, LocalFile] = {}
         self.routes: dict[tuple[str, str], str] = {}
         self.hints: dict[str, str] = {}
+        self.guesses: list[Guess] = []
         self.warnings: list[str] = []
+        self._allowance = Allowance("variables")
+
+    def resolve(self, text: str) -> str:
+        """Return a text of the compose file with the values of its variables."""
+        try:
+            return interpolate(text, self.variables, allowance=self._allowance)
+        except (ComposeError, TooLarge):
+            return text  # The loader reports it, with its place.
 
     def list_items(self, service: str, key: str) -> list[Any]:
         """Return a list in the settings of a service."""
@@ -87,15 +107,30 @@ class Layout:
         self._files[name] = LocalFile(content=content, executable=is_executable)
         return f"./{name}"
 
-    def add_route(self, service: str, host: str, port: str, path: str, *, strips: bool = False) -> None:
-        """Lead a domain to a service, unless an earlier route has it."""
+    def add_route(
+        self,
+        service: str,
+        host: str,
+        port: str,
+        path: str,
+        *,
+        strips: bool = False,
+        likely_port: str = "",
+        has_evidence: bool = False,
+    ) -> None:
+        """Lead a domain to a service, unless an earlier route has it.
+
+        Without `port`, it gets the image's later on, and has `likely_port` until then. See `Guess`.
+        """
         path = path.rstrip("/")
         if (host, path) not in self.routes:
-            self.routes[host, path] = port
             extension = self.get_extension(service)
+            routes = expect(extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes")
+            if not port:
+                self.guesses.append(Guess(service, len(routes), has_evidence))
+            self.routes[host, path] = port = port or likely_port or str(ASSUMED_PORT)
             # The defaults are not last: an update then cannot add them after a route that the user has replaced.
             route = {"domain": host, **TRAEFIK_DEFAULTS, **({"path": path} if path else {}), "port": port}
-            routes = expect(extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes")
             extension["routes"] = [*routes, route | ({"strip_path": "true"} if strips and path else {})]
 
     def change_texts(self, change: Callable[[str], str]) -> None:

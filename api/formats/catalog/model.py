@@ -9,13 +9,14 @@ from msgspec import Meta, Struct
 from api.formats.apply.deploying import DeployedObject
 from api.formats.apply.stages import Stage
 from api.views.backup import S3Body
-from consensus.model.backup import DirectoryTarget
+from consensus.model.backup import DirectoryTarget, Retention
 from consensus.model.namespace import Name
 
 PUBLIC_SOURCES = {
     "coolify": "https://github.com/coollabsio/coolify",
     "dokploy": "https://github.com/Dokploy/templates",
 }
+DEFAULT_KEEP = Retention(count=7)
 
 
 class CatalogSourceItem(Struct, frozen=True, kw_only=True):
@@ -119,6 +120,7 @@ class TemplateDetail(TemplateItem, frozen=True, kw_only=True):
 
     Attributes:
         images: by service.
+        ports: those that it publishes on the nodes; of a range, the first.
         wants: what it wants of the machines beyond ordinary containers, in plain words.
     """
 
@@ -127,16 +129,22 @@ class TemplateDetail(TemplateItem, frozen=True, kw_only=True):
     needs_domain: bool = False
     variables: list[TemplateVariable] = []
     images: dict[str, str] = {}
+    ports: list[int] = []
     wants: list[str] = []
     instructions: str = ""
 
 
 class TemplateBackups(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where the backups of all volumes go. The fields are those of a backup schedule."""
+    """Where the backups of all volumes go. The fields are those of a backup schedule.
+
+    Attributes:
+        keep: by default the newest 7 backups for a new stack, and all for an existing one. ``{}`` keeps all.
+    """
 
     target: DirectoryTarget | S3Body
     schedule: str = "@daily"
     passphrase: str | None = None
+    keep: Retention | None = None
 
 
 class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -148,6 +156,7 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         name: of the stack; by default the template's name.
         domain: of the app. Further services with a domain get names below it.
         values: of the template's variables.
+        ports: for a port that the template publishes on the nodes, the one to use instead.
         protect: whether volumes get copies, and PostgreSQL is managed; by default if three nodes can have copies.
         backups: adds a backup schedule to each volume that has none.
         revision: from the answer of a dry run. The request is refused if the template has changed since.
@@ -159,6 +168,7 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     name: Name | None = None
     domain: Annotated[str, Meta(max_length=255)] | None = None
     values: dict[str, str] = {}
+    ports: dict[str, Annotated[int, Meta(ge=1, le=65535)]] = {}
     protect: bool | None = None
     backups: TemplateBackups | None = None
     revision: str | None = None

@@ -1,30 +1,50 @@
-"""Copies, managed databases and backups for the project of a template."""
+"""The storage pool, copies and managed databases for the project of a template, and what the plan says of them."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 
-import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
-from api.dispatch.batch import Operation
 from api.formats.apply.wanted import Wanted
 from api.formats.catalog.layout import Layout
-from api.formats.catalog.model import TemplateBackups
-from api.formats.compose.databases import list_plain_servers, runs_postgres
-from api.views.backup import ScheduleBody
+from api.formats.catalog.mounts import Storage
+from api.formats.compose.databases import list_plain_servers
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import Dump
-from consensus.model.image import repository
-from consensus.model.namespace import name_from, qualified
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumePolicy
+from consensus.queries.copy_records import is_member
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.volume_groups import count_pool_hosts
-from consensus.store.names import find_key
+from consensus.queries.update_snapshots import get_snapshot_limit
+from consensus.queries.volume_groups import (
+    can_have_pool,
+    count_database_copies,
+    count_pool_hosts,
+    explain_unfenceable,
+    find_policy,
+    is_in_pool,
+)
+from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
-_DATA = {"postgres": "/var/lib/postgres", "mysql": "/var/lib/mysql", "redis": "/data"}
-"""Where the official images keep their data, by the preset of their dumps."""
+
+class PlannedVolume(Struct, frozen=True, kw_only=True):
+    """A mounted local volume as it is after the deploy, on the present nodes.
+
+    Attributes:
+        users: the apps that mount it, by name.
+        database: the managed database whose data it has; "" if there is none.
+        can_be_pooled: whether its node, or any node for a new volume, can have a storage pool.
+        fails_over: whether a copy takes over automatically.
+    """
+
+    policy: VolumePolicy
+    users: Mapping[str, AppSpec]
+    database: str
+    can_be_pooled: bool
+    is_pooled: bool
+    is_copied: bool
+    fails_over: bool
 
 
 def can_protect(state: State, stack: str) -> bool:
@@ -32,77 +52,89 @@ def can_protect(state: State, stack: str) -> bool:
     return count_pool_hosts(state, stack) >= LEAST_NODES_TO_FENCE
 
 
-def add_protection(layout: Layout, wanted: Wanted) -> None:
-    """Add the lines for copies and databases to `layout`, whose objects are `wanted`. Raises BrokenTemplate."""
+def add_volume_default(layout: Layout, wanted: Wanted, field: str, value: str) -> None:
+    """Add a setting for all volumes to `layout`, whose objects are `wanted`. Raises BrokenTemplate."""
     if any(volume.type == "local" for volume in wanted.volumes.values()):
-        layout.get_extension().setdefault("copies", "2")
-    servers = set(list_plain_servers(wanted.apps, wanted.volumes))
+        layout.get_extension().setdefault(field, value)
+
+
+def add_databases(layout: Layout, wanted: Wanted, eligible: Collection[str]) -> None:
+    """Make the PostgreSQL servers among the `eligible` services managed databases. Raises BrokenTemplate."""
+    servers = set(list_plain_servers(wanted.apps, wanted.volumes)).intersection(eligible)
     for name in layout.services:
         if name.lower() in servers:
             layout.get_extension(name).setdefault("database", "postgres")
 
 
-def describe_protection(wanted: Wanted, *, is_declined: bool) -> Iterator[str]:
-    """Yield sentences on what survives a machine, and on what that costs."""
-    local = [name for name, volume in wanted.volumes.items() if volume.type == "local"]
-    copied = [
-        name for name in local if name in wanted.volume_policies and (wanted.volume_policies[name].copies or 1) > 1
-    ]
-    if copied:
-        yield (
-            f"A second node keeps a copy of {_list_volumes(copied)}, and takes over if the first one dies. That takes"
-            " the space twice, and writes are slower in the storage pool."
-        )
-    for name, app in wanted.apps.items():
-        if app.database is not None:
-            yield f"{name} confirms each commit on a second node, so none is lost. Each waits for that node's disk."
-    if alone := [name for name in local if name not in copied]:
-        why = "" if is_declined or copied else f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds copies."
-        yield f"The template asks for no copy of {_list_volumes(alone)}.{why}"
-
-
-def plan_backups(
-    state: State, stack: str, wanted: Wanted, backups: TemplateBackups
-) -> tuple[dict[str, Operation], list[str]]:
-    """Return the operations that give each volume without a backup schedule one, by their titles, and sentences."""
-    homes = map_namespaces(state, "volumes")
-    operations, sentences = {}, []
-    for name, volume in wanted.volumes.items():
-        users = [app for app in wanted.apps.values() if any(mount.name == name for mount in app.all_volumes)]
+def plan_volumes(state: State, stack: str, wanted: Wanted, storage: Mapping[str, Storage]) -> dict[str, PlannedVolume]:
+    homes, hosts, planned = map_namespaces(state, "volumes"), count_pool_hosts(state, stack), {}
+    can_fence = sum(is_member(state, node_id) for node_id in state.nodes) >= LEAST_NODES_TO_FENCE
+    for name, declared in wanted.volumes.items():
+        key = find_or_make_key(homes, stack, name)
+        volume, policy = state.volumes.get(key, declared), find_policy(state, key)
+        users = {each: app for each, app in wanted.apps.items() if any(mount.name == name for mount in app.all_volumes)}
         if volume.type != "local" or not users:
             continue
-        if any(state.list_backup_schedules(find_key(homes, stack, name) or "")):
-            sentences.append(f"Volume {name} keeps the backup schedule that it has.")
-            continue
-        dump = next(filter(None, (_choose_dump(app, name) for app in users)), None)
-        body = ScheduleBody(
-            name=qualified(stack, name_from(f"{stack}-{name}")),
-            volume=qualified(stack, name),
-            schedule=backups.schedule,
-            target=backups.target,
-            passphrase=backups.passphrase,
-            dump=dump,
+        database = next((each for each, app in users.items() if app.database and storage[each].volume == name), "")
+        if name in wanted.volume_policies:
+            policy = wanted.volume_policies[name].apply_to(policy)
+        elif database and key not in state.volume_policies:
+            policy = replace(policy, pooled=True, copies=count_database_copies(state, key, hosts))
+        can_be_pooled = hosts > 0 if volume.node_id is None else can_have_pool(state, volume.node_id)
+        is_pooled = is_in_pool(state, key) or (policy.needs_pool and can_be_pooled)
+        planned[name] = PlannedVolume(
+            policy=policy,
+            users=users,
+            database=database,
+            can_be_pooled=can_be_pooled,
+            is_pooled=is_pooled,
+            is_copied=is_pooled and min(policy.copies, hosts) > 1 and not any(app.is_global for app in users.values()),
+            fails_over=can_fence and policy.failover == "auto" and not any(map(explain_unfenceable, users.values())),
         )
-        operations[f"backups of volume {name}"] = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
-        how = "its files" if dump is None else f"a dump of {dump.app}"
-        if any(app.database is not None for app in users):
-            how = "base backups and the WAL, from which any second can be restored"
-        sentences.append(f"Volume {name} is backed up {backups.schedule}, as {how}.")
-    return operations, sentences
+    return planned
 
 
-def _choose_dump(app: AppSpec, volume: str) -> Dump | None:
-    """Return the dump of the database that `app` keeps in `volume`; None if its files are the right backup."""
-    program = repository(app.image).rpartition("/")[2]
-    if runs_postgres(app) or program == "postgres":
-        dump = None if app.database is not None else Dump(app=app.name, preset="postgres")
-    elif re.fullmatch("mysql|mariadb", program):
-        dump = Dump(app=app.name, preset="mysql")
-    else:
-        dump = Dump(app=app.name, preset="redis") if re.fullmatch("redis|valkey", program) else None
-    paths = [mount.mount_path for mount in app.volumes if mount.name == volume]
-    return dump if dump is not None and any(path.startswith(_DATA[dump.kind]) for path in paths) else None
+def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: bool) -> Iterator[str]:
+    """Yield sentences on what survives a node, what does not, and what that costs."""
+    copied = {name: each for name, each in volumes.items() if each.is_copied}
+    for fails_over, how in ((True, "if the first one dies"), (False, "only after `hivemind volume promote`")):
+        if names := [name for name, each in copied.items() if each.fails_over == fails_over]:
+            yield (
+                f"A second node keeps a copy of {_list_volumes(names)}, and takes over {how}. That takes the space"
+                " twice, and writes are slower in the storage pool."
+            )
+    for database in filter(None, (each.database for each in copied.values())):
+        yield f"{database} confirms each commit on a second node, so none is lost. Each waits for that node's disk."
+    if lagging := {name: each for name, each in copied.items() if not each.database}:
+        limit_s = max((each.policy.max_loss_s for each in lagging.values() if each.fails_over), default=0)
+        limit = f", and up to {limit_s:g} s in an automatic failover" if limit_s else ""
+        mismatch = " A database may then refer to files that are missing." if len(volumes) > 1 else ""
+        yield (
+            f"A failover can lose the latest writes to the files in {_list_volumes(lagging)}: usually those of a few"
+            f" seconds{limit}.{mismatch}"
+        )
+    if alone := [name for name in volumes if name not in copied]:
+        advice = f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds copies." if may_get_copies else ""
+        yield f"This install makes no copy of {_list_volumes(alone)} on another node.{advice}"
 
 
-def _list_volumes(names: list[str]) -> str:
-    return f"volume{'s' if names[1:] else ''} {', '.join(names)}"
+def describe_pool(state: State, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
+    if pooled := [name for name, each in volumes.items() if each.is_pooled and not each.is_copied]:
+        uses = "updates and backups" if get_snapshot_limit(state) else "backups"
+        yield f"The storage pool holds {_list_volumes(pooled)}, so {uses} get snapshots. Writes are slower there."
+    if plain := [name for name, each in volumes.items() if not each.is_pooled]:
+        yield f"No storage pool holds {_list_volumes(plain)}, so updates and backups get no snapshots."
+
+
+def describe_unprotected(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[str]:
+    """Yield a sentence for each service that writes outside the stack's local volumes."""
+    for name, app in wanted.apps.items():
+        remote = (each for each in app.volumes if getattr(wanted.volumes.get(each.name), "type", "") != "local")
+        paths = [each.mount_path for mounts in (app.binds, remote) for each in mounts if not each.read_only]
+        paths += [storage[name].root, *storage[name].anonymous]
+        if paths := [each for each in paths if each and not each.endswith(".sock")]:
+            yield f"This install neither copies nor backs up the files that {name} writes to {', '.join(paths)}."
+
+
+def _list_volumes(names: Collection[str]) -> str:
+    return f"volume{'s' if len(names) > 1 else ''} {', '.join(names)}"

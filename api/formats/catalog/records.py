@@ -39,6 +39,10 @@ class Record(Struct, frozen=True, kw_only=True):
         template: its id.
         values: those that were given or generated, without the secret ones.
         protect: None while nobody has decided, and the cluster is too small.
+        pooled: whether the volumes were created in the storage pool.
+        mounts: by service, the mount paths that replace wrong ones of the template.
+        ports: the published ports that replace those of the template.
+        exposed: by service, the image's ports, so that a route keeps its port while the image cannot be read.
         versions: the last few, the newest first. A deploy that is taken back brings older files back.
     """
 
@@ -46,6 +50,10 @@ class Record(Struct, frozen=True, kw_only=True):
     domain: str = ""
     values: dict[str, str] = {}
     protect: bool | None = None
+    pooled: bool = False
+    mounts: dict[str, dict[str, str]] = {}
+    ports: dict[str, int] = {}
+    exposed: dict[str, tuple[int, ...]] = {}
     versions: list[Version] = []
 
     def find_version(self, files: ComposeFiles | None) -> Version | None:

@@ -18,7 +18,9 @@ from consensus.model.database import OLDEST_MAJOR, DatabaseKind, WithoutCopy, gu
 from consensus.model.image import repository
 from consensus.model.volume import Volume
 
-_SERVER = re.compile(r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres")
+POSTGRES_IMAGES = re.compile(
+    r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres"
+)
 """The last part of the repositories that hold a server. Exporters and poolers have longer names."""
 
 
@@ -62,13 +64,19 @@ def list_plain_servers(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume
 def runs_postgres(app: AppSpec) -> bool:
     """Return whether the app runs a server of a version that can be managed."""
     major = guess_major(app.image)
-    if not _SERVER.fullmatch(repository(app.image).rpartition("/")[2]) or (major is not None and major < OLDEST_MAJOR):
+    if not POSTGRES_IMAGES.fullmatch(repository(app.image).rpartition("/")[2]) or (
+        major is not None and major < OLDEST_MAJOR
+    ):
         return False
-    words = [word for part in (app.entrypoint, app.command, app.args) for word in _list_words(part)]
-    if words and posixpath.basename(words[0]) == "docker-entrypoint.sh":
-        del words[0]
+    words = list_start_words(app)
     # The official entrypoint takes options for those of the server.
     return not words or words[0].startswith("-") or posixpath.basename(words[0]) == "postgres"
+
+
+def list_start_words(app: AppSpec) -> list[str]:
+    """Return the app's own entrypoint, command and arguments, without the entrypoint of the official images."""
+    words = [word for part in (app.entrypoint, app.command, app.args) for word in _list_words(part)]
+    return words[1:] if words and posixpath.basename(words[0]) == "docker-entrypoint.sh" else words
 
 
 def _list_words(command: str | list[str] | None) -> list[str]:

@@ -105,16 +105,29 @@ def _parse_values(context: click.Context, parameter: click.Parameter, pairs: Seq
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
+def _parse_ports(context: click.Context, parameter: click.Parameter, pairs: Sequence[str]) -> dict[str, int]:
+    ports = {}
+    for pair in pairs:
+        found = re.fullmatch(r"([0-9]{1,5})=([0-9]{1,5})", pair)
+        if found is None or not 0 < int(found[2]) < 65536:
+            raise click.BadParameter(f"expected OLD=NEW with ports from 1 to 65535, such as 2222=2223, got {pair!r}")
+        ports[found[1]] = int(found[2])
+    return ports
+
+
 def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
     if place is None:
         if any(value is not None for value in options.values()):
-            raise click.UsageError("the flags for S3 and --passphrase-file need --backup-to")
+            raise click.UsageError("the flags for retention, for S3 and --passphrase-file need --backup-to")
         return None
     s3 = re.fullmatch(r"s3://([^/]+)/?(.*)", place)
     if s3 is None and not place.startswith("/"):
         raise click.UsageError(f"--backup-to: expected s3://BUCKET/PREFIX or an absolute directory, got {place!r}")
     where = {"directory": None if s3 else place, "s3_bucket": s3 and s3[1], "s3_prefix": s3 and s3[2]}
-    return apply_target_flags({}, options | where)
+    keep = {name: value for name in ("count", "age") if (value := options[f"keep_{name}"]) is not None}
+    if keep and options["keep_all"]:
+        raise click.UsageError("--keep-all excludes --keep-count and --keep-age")
+    return apply_target_flags({"keep": keep} if keep or options["keep_all"] else {}, options | where)
 
 
 @catalog.command()
@@ -125,11 +138,24 @@ def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
     "--set", "values", multiple=True, metavar="NAME=VALUE", callback=_parse_values, help="Set a variable (repeatable)."
 )
 @click.option(
+    "--port",
+    "ports",
+    multiple=True,
+    metavar="OLD=NEW",
+    callback=_parse_ports,
+    help="Publish the template's port OLD on port NEW of the nodes (repeatable).",
+)
+@click.option(
     "--protect/--no-protect",
     default=None,
     help="Copy the volumes and PostgreSQL's commits to a second node (default: with three nodes).",
 )
 @click.option("--backup-to", metavar="PLACE", help="Back up each volume daily to s3://BUCKET/PREFIX or a directory.")
+@click.option(
+    "--keep-count", type=click.IntRange(min=1), help="Number of backups to keep (default for a new stack: 7)."
+)
+@click.option("--keep-age", help="Delete backups older than this, such as 30d; the newest three are kept.")
+@click.option("--keep-all", is_flag=True, default=None, help="Never delete backups.")
 @add_target_options
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
@@ -142,6 +168,7 @@ def install(
     domain: str | None,
     name: str | None,
     values: dict[str, str],
+    ports: dict[str, int],
     protect: bool | None,
     backup_to: str | None,
     dry_run: bool,
@@ -160,6 +187,8 @@ def install(
     is_local = is_local or Path(template, "template.toml").is_file()
     body: Row = {"template_files": _read_folder(Path(template))} if is_local else {"template": template}
     body |= {"name": name, "domain": domain, "values": values, "protect": protect}
+    # Nodes of earlier versions refuse the field.
+    body |= {"ports": ports} if ports else {}
     body["backups"] = _read_backups(backup_to, target_options)
     send = partial(_send, session, "POST", "/catalog/install")
     while (plan := send(body | {"dry_run": True}))["missing"]:

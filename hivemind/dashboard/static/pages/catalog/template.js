@@ -45,24 +45,26 @@ export function Template({ source, name }) {
 }
 
 /** The place of backups as the API has it; null for none. @param {Record<string, any>} fields */
-function readBackups({ place: text, endpoint, keyId, key, passphrase }) {
+function readBackups({ place: text, endpoint, keyId, key, passphrase, keep, keepAll }) {
   if (!text.trim()) return null;
   const s3 = /^s3:\/\/([^/]+)\/?(.*)$/.exec(text.trim());
   const login = { endpoint: endpoint.trim() || undefined, access_key_id: keyId.trim() || undefined, secret_access_key: key || undefined };
-  return { target: s3 ? { type: "s3", bucket: s3[1], prefix: s3[2], ...login } : { type: "directory", path: text.trim() }, passphrase: passphrase || null };
+  return { target: s3 ? { type: "s3", bucket: s3[1], prefix: s3[2], ...login } : { type: "directory", path: text.trim() }, passphrase: passphrase || null, keep: keepAll ? {} : keep ? { count: Number(keep) } : null };
 }
 
 /** @param {{template: any, stack: string, done: (answer: any) => void}} props `stack`: the one to update; "": a new one */
 function InstallForm({ template, stack, done }) {
-  const { values: fields, field } = useFields({ name: stack, domain: "", protect: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "" });
+  const { values: fields, field } = useFields({ name: stack, domain: "", protect: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "", keep: "", keepAll: false });
+  const [ports, setPorts] = useState(/** @type {Record<string, string>} */ ({}));
   const [given, setGiven] = useState(/** @type {Record<string, string>} */ ({}));
-  const { plan, make } = usePlan([fields, given]);
+  const { plan, make } = usePlan([fields, ports, given]);
   const { attempt, busy, error } = useAttempt();
   const body = {
     template: template.id,
     name: fields.name.trim() || null,
     domain: fields.domain.trim() || null,
     values: Object.fromEntries(Object.entries(given).filter(([, value]) => value)),
+    ports: Object.fromEntries(Object.entries(ports).filter(([, port]) => port).map(([old, port]) => [old, Number(port)])),
     protect: fields.protect ? fields.protect === "true" : null,
     backups: readBackups(fields),
   };
@@ -80,6 +82,10 @@ function InstallForm({ template, stack, done }) {
   const ask = (/** @type {any} */ { name, default: usual, is_required: required, is_generated: generated, is_secret: secret }) =>
     html`<${Field} key=${name} label=${name} type=${secret ? "password" : "text"} value=${given[name] ?? ""} set=${(/** @type {string} */ value) => setGiven({ ...given, [name]: value })}
       required=${required && !stack} more=${{ placeholder: stack ? "as before" : generated ? "generated" : usual, autocomplete: secret ? "new-password" : "off" }} />`;
+  const askPort = (/** @type {number} */ old) =>
+    html`<${Field} key=${old} label=${`Publish port ${old} on`} type="number" value=${ports[old] ?? ""} set=${(/** @type {string} */ port) => setPorts({ ...ports, [old]: port })}
+      more=${{ min: 1, max: 65535, placeholder: stack ? "as before" : String(old) }} />`;
+  const portFlags = Object.entries(body.ports).flatMap(([old, port]) => ["--port", `${old}=${port}`]);
   const isS3 = fields.place.startsWith("s3:");
   return html`<form onSubmit=${review}>
     <${Panel} title=${stack ? `Update ${stack}` : "Install"}>
@@ -88,8 +94,11 @@ function InstallForm({ template, stack, done }) {
       ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty for no backups." })}
       ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "By default AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}
       ${fields.place && field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. Keep it outside the cluster." })}
+      ${fields.place && !fields.keepAll && field("keep", "Backups to keep", { type: "number", hint: "Older ones are deleted. Existing schedules are not changed.", more: { min: 1, placeholder: stack ? "all" : "7" } })}
+      ${fields.place && field("keepAll", "Never delete backups")}
       <${MoreFields}>
         ${!stack && field("name", "Stack", { more: { placeholder: template.name } })}
+        ${template.ports.map(askPort)}
         ${field("protect", "Copies on a second node", { type: "choice", options: PROTECTION })}
         ${template.variables.filter((/** @type {any} */ one) => !one.is_required).map(ask)}
       <//>
@@ -103,7 +112,7 @@ function InstallForm({ template, stack, done }) {
       ${plan.diff && html`<pre tabindex="0" aria-label="Changes of the files">${plan.diff}</pre>`}
     <//>`}
     <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label=${stack || plan?.diff ? "Update" : "Install"} run=${install} />
-    <${Command} words=${["catalog", "install", template.id, ...(body.name ? ["--name", body.name] : []), ...(body.domain ? ["--domain", body.domain] : [])]} />
+    <${Command} words=${["catalog", "install", template.id, ...(body.name ? ["--name", body.name] : []), ...(body.domain ? ["--domain", body.domain] : []), ...portFlags]} />
   </form>`;
 }
 

@@ -1,0 +1,65 @@
+"""Adapts a template's project to its images, to the cluster and to the user's choices."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.formats.apply.wanted import Wanted
+from api.formats.catalog.images import Images
+from api.formats.catalog.layout import Layout
+from api.formats.catalog.model import TemplateInstallBody
+from api.formats.catalog.mounts import correct_mounts, find_corrections, map_storage
+from api.formats.catalog.ports import check_ports, choose_route_ports, list_published, remap_ports
+from api.formats.catalog.protection import add_databases, add_volume_default, can_protect
+from api.formats.catalog.records import Record
+from api.http.errors import translate_refusal
+from consensus.log.features import ADAPTED_TEMPLATES
+from consensus.outcomes import refuse_level
+from consensus.queries.volume_groups import count_pool_hosts
+from consensus.store.state import State
+
+
+def adapt(
+    state: State,
+    stack: str,
+    layout: Layout,
+    wanted: Wanted,
+    *,
+    images: Images,
+    body: TemplateInstallBody,
+    record: Record,
+    is_new: bool,
+) -> Record:
+    """Change `layout`, whose objects are `wanted`, and return `record` with the choices that updates must repeat.
+
+    Where the data goes is decided only while the stack `is_new`, with no apps and no volumes.
+    Raises ApiError and BrokenTemplate.
+    """
+    # A node of an earlier version would drop the choices from the record, and undo them with its next update.
+    can_record = state.feature_level >= ADAPTED_TEMPLATES
+    if body.ports and not can_record:
+        raise translate_refusal(refuse_level(state.feature_level, ADAPTED_TEMPLATES))
+    check_ports(body.ports, list_published(layout))
+    protect = record.protect if body.protect is None else body.protect
+    protect = (can_protect(state, stack) or None) if protect is None else protect
+    exposed = {name: ports for name, app in wanted.apps.items() if (ports := images.facts[app.image].ports)}
+    guessed = {each.service.lower() for each in layout.guesses}
+    exposed = {name: ports for name, ports in (record.exposed | exposed).items() if name in guessed}
+    record = replace(record, protect=protect, ports=record.ports | body.ports, exposed=exposed)
+    storage = map_storage(wanted, images.facts)
+    if is_new and can_record:
+        pooled = count_pool_hosts(state, stack) > 0 and (protect is not False or body.backups is not None)
+        record = replace(record, pooled=pooled, mounts=find_corrections(storage))
+
+    remap_ports(layout, record.ports)
+    choose_route_ports(layout, record.exposed)
+    corrected = correct_mounts(layout, record.mounts)
+    layout.warnings += corrected if is_new else []
+    if record.pooled:
+        add_volume_default(layout, wanted, "pooled", "true")
+    if protect:
+        add_volume_default(layout, wanted, "copies", "2")
+        in_volumes = (name for name, each in storage.items() if each.volume)
+        managed = (name for name, app in images.running.items() if app.database)
+        add_databases(layout, wanted, {*in_volumes, *record.mounts, *managed})
+    return record

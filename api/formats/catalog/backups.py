@@ -1,0 +1,114 @@
+"""The backup schedules of a template's volumes, and what the plan says of them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+from msgspec import Struct
+
+from api.dispatch.batch import Operation
+from api.formats.catalog.model import DEFAULT_KEEP, TemplateBackups
+from api.formats.catalog.mounts import Storage
+from api.formats.catalog.protection import PlannedVolume
+from api.views.backup import ScheduleBody, warn_of_retention
+from consensus.model.backup import BackupSpec, DirectoryTarget, Dump, Retention
+from consensus.model.namespace import in_command, name_from, qualified
+from consensus.store.state import State
+
+
+class BackupPlan(Struct):
+    """`operations` create the missing schedules, and are by their titles."""
+
+    operations: dict[str, Operation] = {}
+    sentences: list[str] = []
+    warnings: list[str] = []
+
+
+def plan_backups(
+    state: State,
+    stack: str,
+    volumes: Mapping[str, PlannedVolume],
+    storage: Mapping[str, Storage],
+    backups: TemplateBackups | None,
+    *,
+    is_new: bool,
+) -> BackupPlan:
+    """Give each volume without a schedule one, and change no other. Only a new stack has a default retention."""
+    plan = BackupPlan()
+    for name, volume in volumes.items():
+        schedules: list[BackupSpec | ScheduleBody]
+        schedules = [each.spec for each in state.list_backup_schedules(volume.policy.volume)]
+        if backups is not None and schedules:
+            plan.sentences.append(f"Volume {name} keeps the backup schedule that it has.")
+            plan.warnings += [
+                f"volume {name}: an install does not change the retention of its schedule; use `hivemind volume"
+                f" backup-schedule update {in_command(each.name, stack)}`"
+                for each in schedules
+                if backups.keep not in (None, each.keep)
+            ]
+        elif backups is not None:
+            body = ScheduleBody(
+                name=qualified(stack, name_from(f"{stack}-{name}")),
+                volume=qualified(stack, name),
+                schedule=backups.schedule,
+                target=backups.target,
+                passphrase=backups.passphrase,
+                keep=backups.keep or (DEFAULT_KEEP if is_new else Retention()),
+                dump=_choose_dump(name, volume, storage),
+            )
+            operation = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
+            plan.operations[f"backups of volume {name}"], schedules = operation, [body]
+        for each in schedules:
+            plan.sentences.append(_describe_schedule(name, volume, each))
+            plan.warnings += [*warn_of_retention(each, stack), *_warn_of_live_files(stack, name, volume, each)]
+    if backups is not None and not volumes:
+        plan.sentences.append("Nothing is backed up, because the template has no local volume.")
+    elif backups is not None and plan.operations:
+        plan.sentences.append(
+            "Backups in a directory are lost with their node, unless the directory is mounted from another machine."
+            if isinstance(backups.target, DirectoryTarget)
+            else "A versioned bucket keeps deleted backups until a lifecycle rule removes noncurrent versions."
+        )
+    return plan
+
+
+def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, Storage]) -> Dump | None:
+    """Return the dump of the volume's database; None if its files are the right backup."""
+    if volume.database and volume.is_pooled:
+        return None
+    # A one-time job may mount the data, too, but has no server to ask.
+    for app in sorted(volume.users, key=lambda app: volume.users[app].restart.policy != "always"):
+        found = storage[app]
+        # A dump also has the data that a wrong mount has left outside the volume.
+        if found.server and found.server.preset and name == (found.stray.name if found.stray else found.volume):
+            return Dump(app=app, preset=found.server.preset)
+    return None
+
+
+def _describe_schedule(name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody) -> str:
+    if spec.suspended:
+        return f"A backup schedule of volume {name} is suspended."
+    if spec.dump is not None:
+        how = f"a dump of {spec.dump.app}"
+    elif volume.database and volume.is_pooled:
+        how = "base backups and the WAL, from which any second since the oldest backup can be restored"
+    else:
+        how = "its files, read from a snapshot" if volume.is_pooled else "its files"
+    limits = [f"beyond the newest {spec.keep.count}"] if spec.keep.count else []
+    limits += [f"older than {spec.keep.age} (except the newest 3)"] if spec.keep.age is not None else []
+    kept = f"Backups {' or '.join(limits)} are deleted." if limits else "All backups are kept."
+    return f"Volume {name} is backed up {spec.schedule}, as {how}. {kept}"
+
+
+def _warn_of_live_files(stack: str, name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody) -> Iterator[str]:
+    if spec.dump is None and not volume.is_pooled:
+        advice = (
+            f"`hivemind volume update {in_command(name, stack)} --pooled` moves it there, with one restart"
+            if volume.can_be_pooled
+            else "`hivemind doctor` on its node says why there is no pool"
+        )
+        yield (
+            f"volume {name}: its backups may be inconsistent, because only volumes in the storage pool are read from a"
+            f" snapshot; {advice}"
+        )

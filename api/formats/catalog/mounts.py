@@ -1,0 +1,133 @@
+"""Compares the mounts of a template's services with the directories in which their images keep data. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+
+from msgspec import Struct
+
+from api.formats.apply.wanted import Wanted
+from api.formats.catalog.images import Facts
+from api.formats.catalog.layout import Layout, split_mount
+from api.formats.catalog.servers import Server, find_server, is_below
+from api.formats.compose.databases import list_start_words
+from consensus.model.anonymous_volume import container_paths
+from consensus.model.app_spec import AppSpec
+from consensus.model.mounts import VolumeMount
+from runtime.engine.image_facts import ImageFacts
+
+Corrections = dict[str, dict[str, str]]
+"""By service, the right mount path for each wrong one."""
+_OTHER_USE = re.compile(
+    r"^/(etc|run|tmp|usr|var/run)\b|init|backup|dump|archive|conf|cert|ssl|key|files|log|wal|import|export|script"
+)
+
+
+class Storage(Struct, frozen=True, kw_only=True):
+    """Where a service keeps its data.
+
+    Attributes:
+        volume: the named volume that has the server's data directory; "" if none has.
+        inside: the path of that directory in the volume.
+        root: where such a volume belongs; "" if a volume or a path of the node already has the data.
+        stray: the mount that was evidently meant for the server's data, but misses it.
+        anonymous: the other directories that get anonymous volumes.
+    """
+
+    server: Server | None = None
+    volume: str = ""
+    inside: str = ""
+    root: str = ""
+    stray: VolumeMount | None = None
+    anonymous: list[str] = []
+
+
+def map_storage(wanted: Wanted, facts: Facts) -> dict[str, Storage]:
+    return {name: _find_storage(app, wanted, facts.get(app.image, ImageFacts())) for name, app in wanted.apps.items()}
+
+
+def _find_storage(app: AppSpec, wanted: Wanted, image: ImageFacts) -> Storage:
+    # Scripts also name other directories, such as those of backups.
+    names = (each.name for each in app.configs if each.path("config").endswith((".conf", ".cnf")))
+    configs = (wanted.configs[name].content or "" for name in names if name in wanted.configs)
+    settings = "\n".join([" ".join(["", *list_start_words(app)]), *configs])
+    anonymous = container_paths(app, app, image.volumes)
+    if (server := find_server(app, image, settings)) is None:
+        return Storage(anonymous=anonymous)
+    # The deepest mount has the data, so an image's `VOLUME` hides a named volume above it.
+    is_implied = image == ImageFacts() and server.declares_root
+    hiding = container_paths(app, app, [server.root]) if is_implied else anonymous
+    volumes = {posixpath.normpath(each.mount_path): each.name for each in app.volumes}
+    others = [posixpath.normpath(each.mount_path) for mounts in (app.binds, app.scratch) for each in mounts]
+    place = max(
+        (each for each in (*volumes, *others, *hiding) if is_below(server.directory, each)), key=len, default=""
+    )
+    if place and place not in hiding:
+        return Storage(server=server, volume=volumes.get(place, ""), inside=server.directory.removeprefix(place))
+    shared = {each.name for other in wanted.apps.values() if other is not app for each in other.volumes}
+    used = " ".join([settings, *app.env.values()]).replace(server.directory, "")
+    strays = [
+        each
+        for each in app.volumes
+        if not (each.read_only or each.name in shared or each.mount_path in used or _OTHER_USE.search(each.mount_path))
+    ]
+    root = place or (server.root if is_below(server.directory, server.root) else server.directory)
+    return Storage(server=server, root=root, stray=strays[0] if len(strays) == 1 else None)
+
+
+def find_corrections(storage: Mapping[str, Storage]) -> Corrections:
+    """Return the corrections for a stack without data. In any other, a moved mount would hide what was written."""
+    return {name: {each.stray.mount_path: each.root} for name, each in storage.items() if each.stray}
+
+
+def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
+    """Apply `corrections`, and return a warning for each one that applied. Raises BrokenTemplate."""
+    warnings = []
+    for name, service in layout.services.items():
+        moves = {posixpath.normpath(old): new for old, new in corrections.get(name.lower(), {}).items()}
+        for i, mount in enumerate(layout.list_items(name, "volumes") if moves else ()):
+            source, target, mode = split_mount(mount)
+            if source and (new := moves.get(posixpath.normpath(layout.resolve(target)))):
+                text = ":".join(filter(None, (source, new, mode)))
+                service["volumes"][i] = mount | {"target": new} if isinstance(mount, dict) else text
+                warnings.append(
+                    f"service {name}: volume {source} is mounted at {new}, where the image keeps its data, instead of"
+                    f" the template's {target}"
+                )
+    return warnings
+
+
+def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[str]:
+    """Yield a warning for each service whose data is not, or may not be, in the volumes that the plan protects."""
+    for name, each in storage.items():
+        app, server = wanted.apps[name], each.server
+        if server is not None and server.is_assumed:
+            yield f"service {name}: image {app.image} could not be read, so its data is assumed in {server.directory}"
+        # A Redis without a volume is a cache.
+        if server is not None and each.root and (server.preset != "redis" or app.volumes):
+            yield (
+                f"service {name}: its data directory {server.directory} is in no named volume, so it gets no copies"
+                f" and no file backups; dump any data first, then mount a volume at {each.root} and load the dump"
+            )
+        if each.anonymous and app.volumes:
+            yield (
+                f"service {name}: {', '.join(each.anonymous)} is in no named volume, so what the image writes there"
+                " gets no copies and no backups"
+            )
+
+
+def warn_of_moved_data(running: Mapping[str, AppSpec], wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """Yield a warning for each server that an update separates from its data, as a template's own correction does."""
+    for name in sorted(running.keys() & wanted.apps.keys()):
+        old, new = running[name], wanted.apps[name]
+        before, after = (_find_storage(app, wanted, facts.get(app.image, ImageFacts())) for app in (old, new))
+        if before.server and after.server and (before.volume, before.inside) != (after.volume, after.inside):
+            source, target = (
+                f"volume {each.volume}{each.inside}" if each.volume else "no named volume" for each in (before, after)
+            )
+            yield (
+                f"service {name}: its data directory changes from {source} to {target}, and the data does not follow;"
+                " dump the database before this update"
+            )

@@ -1,0 +1,81 @@
+"""The ports of a template: those that it publishes on the nodes, and those that its routes leave to the image. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from api.formats.apply.wanted import Wanted
+from api.formats.catalog.layout import Layout
+from api.http.errors import InvalidRequest
+
+_RANGE = r"(?P<first>[0-9]{1,5})(?:-(?P<last>[0-9]{1,5}))?"
+_SHORT = re.compile(rf"(?P<before>(?:.*:)?){_RANGE}(?P<after>:[0-9-]+(?:/\w+)?)")
+_LONG = re.compile(rf"(?P<before>){_RANGE}(?P<after>)")
+
+
+class _Published(NamedTuple):
+    """An entry of a service's `ports`, at `position`, with a number on the nodes."""
+
+    entries: list[Any]
+    position: int
+    parts: re.Match[str]
+
+
+def _find_published(layout: Layout) -> Iterator[_Published]:
+    for name, service in layout.services.items():
+        for position, entry in enumerate(layout.list_items(name, "ports")):
+            form, text = (_LONG, entry.get("published")) if isinstance(entry, dict) else (_SHORT, entry)
+            if (parts := form.fullmatch(layout.resolve(str(text)).strip())) and int(parts["first"]):
+                yield _Published(service["ports"], position, parts)
+
+
+def list_published(layout: Layout) -> list[int]:
+    """Return the ports that the template publishes on the nodes; of a range, the first."""
+    return sorted({int(each.parts["first"]) for each in _find_published(layout)})
+
+
+def check_ports(given: Collection[str], published: Sequence[int]) -> None:
+    """Raise InvalidRequest unless the template publishes all `given` ports."""
+    known = list(map(str, published))
+    for port in given:
+        if port not in known:
+            raise InvalidRequest(
+                f"ports.{port}: expected a port that the template publishes ({', '.join(known) or 'none'})"
+            )
+
+
+def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
+    """Publish each of the template's `ports` on its new number. A range moves whole. Raises InvalidRequest."""
+    for entries, position, parts in _find_published(layout):
+        old = int(parts["first"])
+        if (first := ports.get(str(old), old)) == old:
+            continue
+        if (last := first + int(parts["last"] or old) - old) > 65535:
+            raise InvalidRequest(f"ports.{old}: expected a range that ends at 65535 or below, got {first}-{last}")
+        text = f"{parts['before']}{first}{f'-{last}' if parts['last'] else ''}{parts['after']}"
+        entries[position] = entries[position] | {"published": text} if isinstance(entries[position], dict) else text
+
+
+def warn_of_old_ports(wanted: Wanted, ports: Mapping[str, int]) -> Iterator[str]:
+    """Apps tell their clients where to connect, as Gitea does in its clone URLs."""
+    for old, new in ports.items():
+        pattern = re.compile(rf"(^|:){re.escape(old)}\b")
+        names = {name for app in wanted.apps.values() for name, text in app.env.items() if pattern.search(text)}
+        if names and old != str(new):
+            yield f"port {old} is now {new}, but is still in {', '.join(sorted(names))}: change it if clients use it"
+
+
+def choose_route_ports(layout: Layout, exposed: Mapping[str, Sequence[int]]) -> None:
+    """Give each route without a port one that its service's image has `exposed`: the lowest, as Traefik does."""
+    for guess in layout.guesses:
+        routes = layout.get_extension(guess.service)["routes"]
+        route, ports = routes[guess.position], list(map(str, exposed.get(guess.service.lower(), ())))
+        if ports and route["port"] not in ports:
+            route["port"] = ports[0]
+        elif not ports and not guess.has_evidence:
+            layout.warnings.append(
+                f"route {route['domain']}: the template names no port of service {guess.service}, and none is known"
+                f" from its image, so {route['port']} is assumed"
+            )

@@ -1,0 +1,124 @@
+"""Recognises database servers, and finds their data directories. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.compose.databases import POSTGRES_IMAGES, list_start_words
+from consensus.model.app_spec import AppSpec
+from consensus.model.database import guess_major
+from consensus.model.image import repository
+from runtime.engine.image_facts import ImageFacts
+
+_POSTGRES_HOME = "/var/lib/postgresql"
+_VERSIONED_SINCE = 18
+"""From this version on, PostgreSQL's image has its `VOLUME` at `_POSTGRES_HOME`, with a directory for each version."""
+_OLDEST_DUMPED = 12
+
+
+class Server(Struct, frozen=True):
+    """A database server.
+
+    Attributes:
+        directory: where it writes its data.
+        root: where its image expects the volume.
+        preset: that of its dumps; None if it has none.
+        is_assumed: whether `directory` depends on a version that neither the tag nor the image has told.
+        declares_root: whether the image is known to have a `VOLUME` at `root`.
+    """
+
+    directory: str
+    root: str
+    preset: Literal["postgres", "mysql", "redis"] | None = None
+    is_assumed: bool = False
+    declares_root: bool = True
+
+
+class _Kind(Struct, frozen=True):
+    """Patterns for the last part of the image's name, the server's program, and the option for its directory."""
+
+    images: str
+    program: str
+    option: str
+    server: Server
+
+
+_KINDS = (
+    _Kind(
+        POSTGRES_IMAGES.pattern,
+        "postgres",
+        r"data[_-]directory|-D(?! */etc/)",
+        Server(f"{_POSTGRES_HOME}/data", f"{_POSTGRES_HOME}/data", "postgres"),
+    ),
+    _Kind(
+        "mysql|mariadb|percona(-server)?",
+        "(mysql|mariadb)d(.safe)?",
+        "datadir",
+        Server("/var/lib/mysql", "/var/lib/mysql", "mysql"),
+    ),
+    _Kind("redis|valkey", "(redis|valkey)-server", "dir", Server("/data", "/data", "redis")),
+    _Kind("mongo(db)?", "mongod", "db[pP]ath", Server("/data/db", "/data/db")),
+    _Kind("clickhouse(-server)?", "clickhouse-server", "path", Server("/var/lib/clickhouse", "/var/lib/clickhouse")),
+)
+_VENDORS = {
+    "linuxserver/mariadb": Server("/config/databases", "/config", "mysql"),
+    "timescale/timescaledb-ha": Server(
+        "/home/postgres/pgdata/data", "/home/postgres/pgdata", "postgres", declares_root=False
+    ),
+}
+
+
+def is_below(path: str, folder: str) -> bool:
+    """Return whether `path` is `folder` or inside it."""
+    return f"{path}/".startswith(f"{posixpath.normpath(folder).rstrip('/')}/")
+
+
+def find_server(app: AppSpec, image: ImageFacts, settings: str) -> Server | None:
+    """Return the server that `app` runs; None for other programs. `settings` are its command and config files."""
+    owner, name = repository(app.image).split("/")[-2:]
+    words = list_start_words(app)
+    for kind in _KINDS:
+        # Names such as `zulip-postgresql` also belong to clients, so these count only with a volume for the data.
+        is_named = re.fullmatch(kind.images, name)
+        if not is_named and (kind.server.preset == "redis" or not re.search(rf"\b({kind.images})\b", name)):
+            continue
+        is_postgres = kind.server.preset == "postgres"
+        server = _VENDORS.get(f"{owner}/{name}") or (_describe_postgres(app, image) if is_postgres else kind.server)
+        if owner.startswith("bitnami"):
+            # The presets do not know the variables that hold these images' passwords.
+            server = Server(f"/bitnami/{name}/data", f"/bitnami/{name}", declares_root=False)
+        option = re.search(
+            rf"""(?:^[ \t]*|[ '"]--|-c ?| (?=-D))(?:{kind.option})[ =:'"]+(/[^\s'";]+)""", settings, re.M
+        )
+        if own := option[1] if option else app.env.get("PGDATA") if is_postgres else None:
+            server = replace(server, directory=posixpath.normpath(own), is_assumed=False)
+        starts = not words or words[0].startswith("-") or re.fullmatch(kind.program, posixpath.basename(words[0]))
+        is_wrapped = re.search(rf"(^|exec |&& |; |-c |entrypoint\.sh )({kind.program})( |$)", " ".join(words), re.M)
+        has_data = any(is_below(server.directory, each.mount_path) and not each.read_only for each in app.volumes)
+        if has_data or (is_named and (starts or is_wrapped)):
+            return server
+    return None
+
+
+def _describe_postgres(app: AppSpec, image: ImageFacts) -> Server:
+    declared = image.env.get("PG_MAJOR", "")[:2]
+    major = int(declared) if declared.isdecimal() else guess_major(app.image)
+    if major is None:
+        # Official tags without a version are the newest one. For other images, the template is the only evidence.
+        mounts = {posixpath.normpath(each.mount_path) for each in app.volumes}
+        is_versioned = repository(app.image) == "docker.io/library/postgres" or _POSTGRES_HOME in mounts
+    else:
+        is_versioned = major >= _VERSIONED_SINCE
+    root = _POSTGRES_HOME if is_versioned else f"{_POSTGRES_HOME}/data"
+    usual = f"{root}/{major or _VERSIONED_SINCE}/docker" if is_versioned else root
+    return Server(
+        posixpath.normpath(image.env.get("PGDATA") or usual),
+        root,
+        None if major is not None and major < _OLDEST_DUMPED else "postgres",
+        is_assumed=major is None and "PGDATA" not in image.env,
+    )

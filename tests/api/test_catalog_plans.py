@@ -1,0 +1,212 @@
+"""An install plan promises only what is true, and changes nothing about the data of an existing stack."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from api.formats.catalog import adapting
+from consensus.commands import ReportPool
+from consensus.log.features import LEVEL
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSpec, Retention
+from consensus.model.volume_group import StoragePoolReport
+from runtime.engine.image_facts import ImageFacts
+from tests.api.test_routes_catalog import BOOK, S3, Shop, list_changes
+from tests.support.templates import make_coolify
+
+PG = "/var/lib/postgresql"
+BACKUPS = {"target": S3}
+
+
+def make(image: str, *paths: str, header: str = "", **more: Any) -> dict[str, str]:
+    service = {"image": image, "volumes": [f"v{i}:{path}" for i, path in enumerate(paths)], **more}
+    return {"book.yaml": f"{header}\nservices: {json.dumps({'db': service})}"}
+
+
+def get_app(shop: Shop, stack: str = "book") -> AppSpec:
+    return shop.world.fsm.state.apps[f"{stack}/db"].spec
+
+
+def get_schedule(shop: Shop) -> BackupSpec:
+    [schedule] = shop.world.fsm.state.backup_schedules.values()
+    return schedule.spec
+
+
+def tell(answer: Any) -> str:
+    return "\n".join([*answer["protection"], *answer["warnings"]])
+
+
+async def install_as_released(shop: Shop, **body: Any) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(adapting, "ADAPTED_TEMPLATES", LEVEL + 1)
+        await shop.install(**body)
+
+
+@pytest.mark.parametrize(
+    ("image", "given", "more", "mounted", "preset"),
+    [
+        ("postgres:18", "/var/lib/postgres/data", {}, PG, "postgres"),
+        ("postgres", f"{PG}/data/", {}, PG, "postgres"),
+        ("postgres:17", PG, {}, f"{PG}/data", "postgres"),
+        ("postgres:18", f"{PG}/data", {"environment": {"PGDATA": f"{PG}/data/pg"}}, "", "postgres"),
+        ("postgres:17", f"{PG}/data", {"environment": {"PGDATA": "/pg"}}, "/pg", "postgres"),
+        ("postgres:17", "/pg", {"command": "postgres -D /pg"}, "", "postgres"),
+        ("postgres:17", "/uploads", {"command": "psql -U postgres -f /uploads/a"}, "", None),
+        ("postgres:17", "/backups", {}, "", None),
+        ("postgres:11", f"{PG}/data", {}, "", None),
+        ("pgvector/pgvector:pg12", f"{PG}/data", {}, "", "postgres"),
+        ("zulip/zulip-postgresql:14", f"{PG}/data", {}, "", "postgres"),
+        ("supertokens/supertokens-postgresql", "/data", {}, "", None),
+        ("bitnami/postgresql:16", "/bitnami/postgresql", {}, "", None),
+        ("mariadb", '/var/lib/mysql"', {}, "/var/lib/mysql", "mysql"),
+        ("mysql", "/db", {"command": "--datadir=/db"}, "", "mysql"),
+        ("lscr.io/linuxserver/mariadb", "/config", {}, "", "mysql"),
+        ("redis", "/var/lib/redis", {"command": "sh -c 'exec redis-server --save 1 1'"}, "/data", "redis"),
+        ("redis/redisinsight", "/data", {}, "", None),
+        ("mongo", "/data", {}, "/data/db", None),
+    ],
+)
+async def test_a_new_install_mounts_and_backs_up_the_data_directory(
+    image: str, given: str, more: dict[str, Any], mounted: str, preset: str | None
+) -> None:
+    shop = await Shop().start(make(image, given, **more), nodes=1)
+    assert ("instead of the template's" in tell(await shop.install(backups=BACKUPS))) == bool(mounted)
+    assert [each.mount_path for each in get_app(shop).volumes] == [mounted or given]
+    dump = get_schedule(shop).dump
+    assert (dump and dump.preset) == preset
+    assert shop.world.fsm.state.volume_policies["book/v0"].pooled
+
+
+async def test_a_correction_outlasts_updates_and_the_removal_of_the_stack() -> None:
+    shop = await Shop().start(make("postgres:18", f"{PG}/data"))
+    assert "none is lost" in tell(await shop.install())
+    assert list_changes(await shop.install()) == {}
+    await shop.send("DELETE", "/stacks/book")
+    await shop.install()
+    assert (get_app(shop).volumes[0].mount_path, get_app(shop).database) == (PG, "postgres")
+
+
+async def test_the_image_outranks_its_tag_and_a_stack_is_judged_by_the_digest_that_it_runs() -> None:
+    shop, digest = await Shop().start(make("postgres", f"{PG}/data")), "sha256:" + "1" * 64
+    registry = shop.world.registry
+    registry.facts[f"postgres@{digest}"] = ImageFacts(volumes=(f"{PG}/data",), env={"PGDATA": f"{PG}/data"})
+    for current in (digest, "sha256:" + "2" * 64):
+        registry.images["postgres"] = current
+        assert (await shop.install())["warnings"] == []
+        assert get_app(shop).volumes[0].mount_path == f"{PG}/data"
+
+
+async def test_data_outside_the_volumes_is_named_for_any_image() -> None:
+    shop = await Shop().start(make("app", volumes=["data:/app/dta", "/srv/media:/media"]))
+    shop.world.registry.facts["app"] = ImageFacts(volumes=("/app/data",))
+    text = tell(await shop.install(dry_run=True))
+    assert "service db: /app/data is in no named volume" in text
+    assert "neither copies nor backs up the files that db writes to /media, /app/data" in text
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_an_existing_stack_keeps_a_wrong_mount_and_gets_no_promise(is_removed: bool) -> None:
+    shop = await Shop().start(make("postgres:18", "/var/lib/postgres/data"))
+    await install_as_released(shop)
+    if is_removed:
+        await shop.send("DELETE", "/stacks/book")
+    text = tell(await shop.install(backups=BACKUPS))
+    assert get_app(shop).volumes[0].mount_path == "/var/lib/postgres/data"
+    assert [each in text for each in ("in no named volume", "a dump of db", "none is lost", "WAL")] == [1, 1, 0, 0]
+    await shop.offer(make("postgres:18", PG))
+    assert "the data does not follow" in tell(await shop.install(dry_run=True))
+
+
+async def test_an_existing_stack_gets_neither_the_pool_nor_a_retention() -> None:
+    shop = await Shop().start(make("mongo", "/data/db"), nodes=1)
+    await install_as_released(shop)
+    for backups in (BACKUPS, None, BACKUPS | {"keep": {"count": 2}}):
+        text = tell(await shop.install(backups=backups))
+        assert (get_schedule(shop).keep, len(shop.world.fsm.state.volume_policies)) == (Retention(), 0)
+        assert "has no retention" in text
+        assert "`hivemind volume update v0 -n book --pooled`" in text
+    assert "does not change the retention" in text
+    [listed] = (await shop.send("GET", "/backup-schedules"))["backup_schedules"]
+    assert "has no retention" in listed["warnings"][0]
+
+
+@pytest.mark.parametrize(
+    ("keep", "stored", "words"),
+    [
+        (None, Retention(count=7), "beyond the newest 7 are deleted"),
+        ({"age": "30d"}, Retention(age="30d"), "older than 30d"),
+        ({}, Retention(), "All backups are kept"),
+    ],
+)
+async def test_the_plan_states_the_retention(keep: Any, stored: Retention, words: str) -> None:
+    shop = await Shop().start(make("app", "/data"), nodes=1)
+    text = tell(await shop.install(protect=False, backups=BACKUPS | {"keep": keep}))
+    assert (get_schedule(shop).keep, words in text, "files, read from a snapshot" in text) == (stored, True, True)
+
+
+@pytest.mark.parametrize("protect", [None, True])
+async def test_nothing_that_needs_a_pool_is_promised_without_one(protect: bool | None) -> None:
+    shop = await Shop().start(make_coolify(), nodes=1)
+    await shop.world.do(ReportPool(StoragePoolReport(node_id="node-1", problem="no btrfs")))
+    text = tell(await shop.install(**BOOK, protect=protect, backups=BACKUPS))
+    assert "volume uploads: its backups may be inconsistent" in text
+    assert not [each for each in ("A second node", "none is lost", "WAL", "get snapshots") if each in text]
+    assert protect or not shop.world.fsm.state.volume_policies
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 3])
+async def test_the_plan_describes_the_failover_that_the_cluster_can_do(nodes: int) -> None:
+    text = tell(await (await Shop().start(make_coolify(), nodes=nodes)).install(**BOOK, protect=True, dry_run=True))
+    assert (
+        ("none is lost" in text)
+        == ("can lose the latest writes to the files in volume uploads:" in text)
+        == (nodes > 1)
+    )
+    assert ("if the first one dies" in text) == ("up to 60 s" in text) == (nodes == 3)
+
+
+@pytest.mark.parametrize(
+    ("port", "published"),
+    [
+        ("2222:22", [3000]),
+        ("127.0.0.1:${SSH:-2222}:22/udp", [3000]),
+        ("2222-2223:22-23", [3000, 3001]),
+        ({"published": 2222, "target": 22}, [3000]),
+    ],
+)
+async def test_a_template_is_installed_twice_with_other_ports(port: Any, published: list[int]) -> None:
+    shop = await Shop().start(make("app", ports=[port], environment={"SSH_PORT": "2222"}), nodes=1)
+    assert (await shop.send("GET", "/catalog/templates/book"))["ports"] == [2222]
+    await shop.install()
+    assert "--port" in (await shop.refuse(name="two"))[1]
+    assert "SSH_PORT" in tell(await shop.install(name="two", ports={"2222": 3000}))
+    assert list_changes(await shop.install(name="two")) == {}
+    assert [each.host_port for each in get_app(shop, "two").ports] == published
+
+
+@pytest.mark.parametrize("ports", [{"22": 23}, {"ssh": 23}, {"2222": 0}, {"2222": 65535}])
+async def test_a_wrong_port_names_its_field(ports: dict[str, int]) -> None:
+    shop = await Shop().start(make("app", ports=["2222-2223:22-23"]), nodes=1)
+    assert (await shop.refuse(ports=ports))[1].startswith("ports")
+
+
+@pytest.mark.parametrize(
+    ("variables", "exposed", "port"),
+    [
+        (["SERVICE_URL_A"], (5005, 9000), 5005),
+        (["SERVICE_URL_A"], (22, 3000), 3000),
+        (["SERVICE_URL_A"], (), 3000),
+        (["SERVICE_URL_A", "PORT=3000"], (80,), 3000),
+        (["SERVICE_URL_A_81"], (80,), 81),
+    ],
+)
+async def test_a_route_without_a_port_uses_the_image(variables: list[str], exposed: tuple[int, ...], port: int) -> None:
+    shop = await Shop().start(make("app", header="# port: 3000", environment=variables), nodes=1)
+    # The second time, the image cannot be read.
+    for facts in ({"app": ImageFacts(ports=exposed)}, {}):
+        shop.world.registry.facts = facts
+        await shop.install(**BOOK)
+        assert [each.port for each in get_app(shop).routes] == [port]
