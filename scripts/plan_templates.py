@@ -2,8 +2,8 @@
 
     .venv/bin/python -m scripts.plan_templates --coolify CHECKOUT --dokploy CHECKOUT [--sample 20] [--plans FOLDER]
 
-The checkouts are those of coollabsio/coolify and Dokploy/templates. They become the sources of a cluster of three nodes
-in this process, which installs each template without starting containers. Required variables get the value 1. No
+The checkouts are those of coollabsio/coolify and Dokploy/templates. They become the sources of a cluster in this
+process, which installs each template with backups, without starting containers. Required variables get the value 1. No
 registry is asked, so an accepted template may still fail to run. The exit status is 1 if a template violates one of
 `scripts.template_invariants` without a warning that names the violation.
 """
@@ -29,11 +29,12 @@ from api.formats.catalog.folders import COMPOSE, read_templates
 from api.formats.catalog.model import PUBLIC_SOURCES
 from consensus.model.versions import version_id
 from consensus.store.tables import list_keys
-from scripts.template_invariants import DOMAIN, INVARIANTS, Violation, find_violations
+from scripts.template_invariants import DOMAIN, INVARIANTS, Violation, find_broken_promises, find_violations
 from tests.api.catalog_cluster import start_world
 from tests.api.conftest import Client, World
 
 _EXAMPLES = 4
+_BACKUPS = {"target": {"type": "directory", "path": "/backups"}}
 
 
 class Plan(Struct, frozen=True, kw_only=True):
@@ -53,9 +54,12 @@ class Plan(Struct, frozen=True, kw_only=True):
         return [each for each in self.violations if not each.is_named(self.warnings)]
 
 
-async def plan_template(client: Client, template: str, *, installs: bool = False) -> Plan:
-    """`installs`: whether to install it after the dry run, and add the stack's `files` to the answer."""
-    body: dict[str, Any] = {"template": template, "domain": DOMAIN, "dry_run": True}
+async def plan_template(client: Client, template: str, *, installs: bool = False, **more: Any) -> Plan:
+    """`installs`: whether to install it after the dry run, and add the stack's `files` to the answer.
+
+    `more` are further fields of the request.
+    """
+    body: dict[str, Any] = {"template": template, "domain": DOMAIN, "dry_run": True, **more}
     status, answer = await client.send("POST", "/catalog/install", body)
     if status == 200 and answer["missing"]:
         body["values"] = {each["name"]: "1" for each in answer["missing"]}
@@ -72,7 +76,7 @@ async def plan_template(client: Client, template: str, *, installs: bool = False
 
 async def check_template(world: World, client: Client, template: str, files: Mapping[str, str]) -> Plan:
     """Install a template of the collection `files`, check the invariants, and remove the stack."""
-    plan = await plan_template(client, template, installs=True)
+    plan = await plan_template(client, template, installs=True, backups=_BACKUPS)
     if plan.refusal:
         return plan
     state, stack, name = world.fsm.state, plan.answer["name"], template.partition("/")[2]
@@ -83,10 +87,27 @@ async def check_template(world: World, client: Client, template: str, files: Map
         violations = find_violations(apps, configs, files[f"{name}.yaml"], "unless-stopped")
     else:
         violations = find_violations(apps, configs, files[f"{name}/{COMPOSE}"], "no")
+    volumes = list_keys(state, "volumes", stack)
+    policies = [state.volume_policies[key] for key in volumes if key in state.volume_policies]
+    schedules = [each.spec for key in volumes for each in state.list_backup_schedules(key)]
+    violations += find_broken_promises(apps, policies, schedules, plan.answer["protection"])
+    if published := {port.host_port for app in apps.values() for port in app.ports if port.host_port}:
+        violations += await _check_second_install(client, template, published)
     status, answer = await client.send("DELETE", f"/stacks/{stack}?volumes=true")
     if status != 200:
         raise SystemExit(f"{template}: cannot remove its stack: {answer['message']}")
     return Plan(answer=plan.answer, violations=violations)
+
+
+async def _check_second_install(client: Client, template: str, published: set[int]) -> list[Violation]:
+    source, _, name = template.partition("/")
+    offered = (await client.send("GET", f"/catalog/templates/{name}?source={source}"))[1]["ports"]
+    free = (port for port in range(33000, 65536) if port not in published)
+    # In order, so that a range has room for all its ports.
+    moves = dict(zip(sorted(published), free, strict=False))
+    ports = {str(port): moves[port] for port in offered if port in moves}
+    second = await plan_template(client, template, name="second", domain="second.test", ports=ports)
+    return [Violation("twice", second.refusal)] if second.refusal else []
 
 
 def generalise(message: str) -> str:
@@ -95,7 +116,7 @@ def generalise(message: str) -> str:
         (r"\b(services|volumes|networks|secrets|configs)\.[\w-]+", r"\1.*"),
         (r"^app [\w-]+", "app *"),
         (r"(?<=keep): .*", ""),
-        (r"^(variable|route|config|command of) [^\s:]+", r"\1 *"),
+        (r"^(variable|route|config|service|volume|command of) [^\s:]+", r"\1 *"),
         (r"\S+(?= has no route| is not HTTPS)", "*"),
         (r"the variable \S+", "the variable *"),
         (r"(?<!\w)'[^']*'|(?<![\w.])\.{0,2}/[\w./-]+", "*"),
@@ -130,7 +151,7 @@ def print_invariants(plans: Mapping[str, Plan]) -> None:
 
 async def plan_all(options: argparse.Namespace) -> dict[str, Plan]:
     """Return the plans of the chosen templates, by their ids."""
-    world = await start_world()
+    world = await start_world(options.nodes)
     client, files = Client(world, await world.login()), {}
     for name in PUBLIC_SOURCES:
         if (checkout := getattr(options, name)) is not None:
@@ -148,6 +169,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--coolify", type=Path, metavar="CHECKOUT")
     parser.add_argument("--dokploy", type=Path, metavar="CHECKOUT")
+    parser.add_argument("--nodes", type=int, default=3, help="of the cluster; with fewer than 3, nothing is copied")
     parser.add_argument("--sample", type=int, help="plan only this many random templates")
     parser.add_argument("--seed", type=int, default=1, help="of the sample")
     parser.add_argument("--name", action="append", default=[], help="plan this template, such as coolify/supabase")

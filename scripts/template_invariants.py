@@ -7,14 +7,17 @@ find what those miss.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import yaml
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSpec
 from consensus.model.http_route import NO_TIMEOUT
+from consensus.model.namespace import short
+from consensus.model.volume_group import VolumePolicy
 
 DOMAIN = "app.mine.test"
 INVARIANTS = {
@@ -24,7 +27,21 @@ INVARIANTS = {
     "placeholder": "no placeholder is left",
     "restart": "restart policies match upstream",
     "timeout": "route timeouts match upstream",
+    "data": "every official database image has its data directory in a mount",
+    "dump": "every SQL server with a volume is dumped or archived",
+    "snapshot": "every backup of files is read from a snapshot",
+    "retention": "every schedule has a retention that the plan states",
+    "failover": "the plan names each volume that can lose files, and promises commits only with a copy",
+    "twice": "a second install is accepted with other ports",
 }
+_DATA_MOUNTS = {
+    r"(postgres|postgis/postgis|pgvector/pgvector):(pg)?(9|1[0-7])\b.*": "/var/lib/postgresql/data",
+    r"postgres(:.*)?": "/var/lib/postgresql",
+    r"(mysql|mariadb)(:.*)?": "/var/lib/mysql",
+    r"mongo(:.*)?": "/data/db",
+}
+"""Where the manuals of these images mount the volume. The first match counts."""
+_SQL_MOUNT = re.compile(r"/var/lib/(postgresql|mysql)(/.*)?|/config")
 _PLACEHOLDER = re.compile(
     r"(?<!ex)change.?(me|this)|replace.?(me|this)|your.?domain|^your[-_]|<(your|insert)|^\$\{[\w:]+\}$|^https?://([:/]|$)"
     r"|://([\w.-]+\.)?example\.(com|org)|\$\{(?-i:domain|main_domain|password|base64|hash|jwt|uuid)\b",
@@ -50,6 +67,49 @@ def find_violations(
     return sorted(
         {*_check_addresses(apps, configs), *_check_placeholders(apps), *_check_restarts(apps, upstream, restart)}
     )
+
+
+def find_broken_promises(
+    apps: Mapping[str, AppSpec], policies: Sequence[VolumePolicy], schedules: Sequence[BackupSpec], plan: Sequence[str]
+) -> list[Violation]:
+    """Compare a new stack that was installed with backups with `plan`, the `protection` of its dry run."""
+    found = {*_check_databases(apps, schedules), *_check_failover(apps, policies, plan)}
+    pooled = {each.volume for each in policies if each.needs_pool}
+    for spec in schedules:
+        name = short(spec.volume)
+        if spec.dump is None and spec.volume not in pooled:
+            found.add(Violation("snapshot", f"volume {name}: its backups may be inconsistent"))
+        if not any(line.startswith(f"Volume {name} ") and f"newest {spec.keep.count} " in line for line in plan):
+            found.add(Violation("retention", f"volume {name}: the plan states no retention"))
+    return sorted(found)
+
+
+def _check_databases(apps: Mapping[str, AppSpec], schedules: Sequence[BackupSpec]) -> Iterator[Violation]:
+    dumped = {each.volume for each in schedules if each.dump}
+    for name, app in apps.items():
+        image = app.image.removeprefix("docker.io/").removeprefix("library/")
+        expected = next((path for pattern, path in _DATA_MOUNTS.items() if re.fullmatch(pattern, image)), None)
+        paths = [each.mount_path.rstrip("/") for mounts in (app.volumes, app.binds) for each in mounts]
+        is_client = app.entrypoint or re.search(r"\b(psql|sh|bash|mongosh)\b", str((app.command, app.args)))
+        if expected and not is_client and expected not in paths and app.env.get("PGDATA") not in paths:
+            yield Violation("data", f"service {name}: its data directory")
+        data = {each.name for each in app.volumes if _SQL_MOUNT.fullmatch(each.mount_path)}
+        if re.search("postg|pgvec|timescale|mysql|mariadb", image) and data - dumped and not app.database:
+            yield Violation("dump", f"service {name}: it is not dumped")
+
+
+def _check_failover(
+    apps: Mapping[str, AppSpec], policies: Sequence[VolumePolicy], plan: Sequence[str]
+) -> Iterator[Violation]:
+    copied = {each.volume for each in policies if each.copies > 1}
+    lossy = {word for line in plan if "can lose" in line for word in re.split("[ ,:]+", line)}
+    for name, app in apps.items():
+        mounts = [each for each in app.volumes if each.name in copied]
+        safe = {each.name for each in mounts if app.database and _SQL_MOUNT.fullmatch(each.mount_path)}
+        if not safe and any(line.startswith(f"{name} confirms each commit") for line in plan):
+            yield Violation("failover", f"service {name}: it can lose commits")
+        for volume in {short(each.name) for each in mounts if each.name not in safe} - lossy:
+            yield Violation("failover", f"volume {volume}: it can lose files")
 
 
 def _check_addresses(apps: Mapping[str, AppSpec], configs: Iterable[str]) -> Iterator[Violation]:

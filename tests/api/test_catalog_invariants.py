@@ -7,11 +7,14 @@ from typing import Any
 
 import pytest
 
-from api.formats.catalog import dokploy, layout
+from api.formats.catalog import adapting, dokploy, layout
 from consensus.model.app_spec import AppSpec
+from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.http_route import NO_TIMEOUT, HttpRoute
+from consensus.model.mounts import VolumeMount
+from consensus.model.volume_group import VolumePolicy
 from scripts.plan_templates import Plan, check_template
-from scripts.template_invariants import DOMAIN, INVARIANTS, find_violations
+from scripts.template_invariants import DOMAIN, INVARIANTS, find_broken_promises, find_violations
 from tests.api.test_catalog_addresses import MAIN, make_template
 from tests.api.test_catalog_readers import coolify
 from tests.api.test_routes_catalog import Shop
@@ -24,6 +27,8 @@ APP = {"template": "app", "name": "book"}
     [
         (make_template(f"A=http://api-{MAIN}:3000", "B=exchange_method", hosts=(MAIN, f"api-{MAIN}")), []),
         (coolify("SERVICE_URL_WEB", a={"image": "a", "exclude_from_hc": True}, b={"image": "b", "restart": "no"}), []),
+        (coolify(db={"image": "mysql", "ports": ["3306:3306"]}), ["data"]),
+        (coolify(db={"image": "mysql", "volumes": ["data:/var/lib/mysql", "logs:/var/log"]}), []),
         (make_template(hosts=("wiki.corp.test",)), ["domain"]),
         (make_template(f"A=ws://{MAIN}:81"), ["https", "route"]),
         (make_template(f"A={MAIN}", command="serve https://cdn.$A"), ["route"]),
@@ -39,9 +44,16 @@ async def test_each_violation_has_a_warning(files: dict[str, str], violated: lis
     assert all(any(each.is_named([warning]) for each in plan.violations) for warning in plan.warnings)
 
 
-def test_each_invariant_can_fail() -> None:
+async def test_each_invariant_can_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     app = AppSpec(name="web", image="web", env={"A": "changeme"}, routes=[HttpRoute(domain=f"web-{DOMAIN}")])
     found = find_violations({"web": app}, [f"url = http://{DOMAIN}"], "services: {web: {}}", "no")
+    db = AppSpec(name="db", image="mysql", volumes=[VolumeMount("data", "/var/lib/mysql/data")])
+    schedule = BackupSpec(name="s", volume="files", schedule="@daily", target=DirectoryTarget(path="/b"))
+    found += find_broken_promises({"db": db}, [VolumePolicy(volume="data", copies=2)], [schedule], [])
+    monkeypatch.setattr(adapting, "remap_ports", lambda *_: None)
+    files = make_template(ports=["2222:22"])
+    shop = await Shop().start(files, nodes=1)
+    found += (await check_template(shop.world, shop.admin, "team/app", files)).violations
     plan = Plan(answer={"warnings": ["something else"]}, violations=found)
     assert {each.invariant for each in plan.unnamed} == set(INVARIANTS)
 
