@@ -21,6 +21,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
         verification: the status of the last one, as `status`; null before the first.
         verified_at: when the last verification has ended.
         owner: the user for whom it acts; null if there is none.
+        warnings: about its settings, such as a missing retention.
     """
 
     name: str
@@ -45,6 +46,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
     verification: str | None = None
     verified_at: datetime | None = None
     owner: str | None = None
+    warnings: list[str] = field(default_factory=list)
 
 
 class BackupResult(Struct, frozen=True, kw_only=True):

@@ -65,6 +65,7 @@ class TemplateDetail(Struct, frozen=True, kw_only=True):
 
     Attributes:
         images: by service.
+        ports: those that it publishes on the nodes; of a range, the first.
         wants: what it wants of the machines beyond ordinary containers, in plain words.
     """
 
@@ -83,6 +84,7 @@ class TemplateDetail(Struct, frozen=True, kw_only=True):
     needs_domain: bool = False
     variables: list[TemplateVariable] = field(default_factory=list)
     images: dict[str, str] = field(default_factory=dict)
+    ports: list[int] = field(default_factory=list)
     wants: list[str] = field(default_factory=list)
     instructions: str = ""
 

@@ -35,7 +35,9 @@ type BackupSchedule struct {
 	// VerifiedAt: when the last verification has ended.
 	VerifiedAt *time.Time `json:"verified_at"`
 	// Owner: the user for whom it acts; null if there is none.
-	Owner            string        `json:"owner"`
+	Owner string `json:"owner"`
+	// Warnings: about its settings, such as a missing retention.
+	Warnings         *[]string     `json:"warnings"`
 	Last             *BackupResult `json:"last"`
 	Spec             *BackupSpec   `json:"spec"`
 	LastVerification *BackupResult `json:"last_verification"`

@@ -49,6 +49,8 @@ type TemplateDetail struct {
 	Variables   []TemplateVariable `json:"variables"`
 	// Images: by service.
 	Images map[string]string `json:"images"`
+	// Ports: those that it publishes on the nodes; of a range, the first.
+	Ports []int `json:"ports"`
 	// Wants: what it wants of the machines beyond ordinary containers, in plain words.
 	Wants        []string `json:"wants"`
 	Instructions string   `json:"instructions"`
@@ -78,6 +80,8 @@ type TemplateInstall struct {
 	Domain string `json:"domain,omitempty"`
 	// Values: of the template's variables.
 	Values map[string]string `json:"values,omitempty"`
+	// Ports: for a port that the template publishes on the nodes, the one to use instead.
+	Ports map[string]int `json:"ports,omitempty"`
 	// Protect: whether volumes get copies, and PostgreSQL is managed; by default if three nodes can have copies.
 	Protect *bool `json:"protect,omitempty"`
 	// Backups: adds a backup schedule to each volume that has none.
@@ -96,6 +100,8 @@ type TemplateBackups struct {
 	Target     BackupTarget `json:"target"`
 	Schedule   string       `json:"schedule,omitempty"`
 	Passphrase string       `json:"passphrase,omitempty"`
+	// Keep: by default the newest 7 backups for a new stack, and all for an existing one. {} keeps all.
+	Keep *BackupRetention `json:"keep,omitempty"`
 }
 
 // Installation is the plan or the result of an installation. The fields from Objects on are those of a stack's deploy.
