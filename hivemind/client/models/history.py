@@ -30,14 +30,14 @@ class UsageSum(Struct, frozen=True, kw_only=True):
     namespace: str
     app: str
     node_id: str
-    cpu: list[float]
-    memory: list[float]
-    network_rx: list[float]
-    network_tx: list[float]
-    connections: list[float]
-    requests: list[float]
-    errors: list[float]
-    response_time: list[float]
+    cpu: list[float | None]
+    memory: list[float | None]
+    network_rx: list[float | None]
+    network_tx: list[float | None]
+    connections: list[float | None]
+    requests: list[float | None]
+    errors: list[float | None]
+    response_time: list[float | None]
 
 
 class History(Struct, frozen=True, kw_only=True):
