@@ -24,9 +24,10 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import image_pins
 from api.specs.anonymous_data import warn_of_loss
-from api.specs.app_updates import update
+from api.specs.app_updates import pin_images, update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
+from api.specs.kept_images import RunningImages, is_from_catalog
 from api.views.app import AppDetail, AppItem, app_detail, app_item
 from api.views.stack import find_files_secret
 from consensus.commands import CreateDeployment, DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
@@ -124,8 +125,12 @@ async def deploy(call: Call) -> Response:
         message, service = "Application update started", short(before.service_name)
         return Response(DeployAnswer(short(name), [], service, message, done.warnings, done.deployment_id), status=201)
     authorise_data_access(call, spec)
-    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
-    spec, warnings = pins.pin_spec(spec), [*pins.warnings, *list_engine_warnings(call, spec)]
+    if before is None:
+        pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+        spec = pins.pin_spec(spec)
+    else:
+        spec, pins = await pin_images(call, spec, before.spec)
+    warnings = [*pins.warnings, *list_engine_warnings(call, spec)]
     warnings += await warn_of_loss(call, call.state, [spec])
     if call.query.boolean(_DRY_RUN.name):
         return await _dry_run(call, spec, warnings, updates=updates)
@@ -219,14 +224,15 @@ async def _deploy_newer_image(call: Call, name: str) -> bool:
         return False
     spec, namespace = replace(app.spec, image_digest=""), app.spec.namespace
     is_of_compose = STACK_LABEL in spec.labels and find_files_secret(call.state, namespace) is not None
-    if is_of_compose or not call.identity.reach(_TO_UPDATE).holds(namespace):
+    if is_of_compose or is_from_catalog(call.state, spec) or not call.identity.reach(_TO_UPDATE).holds(namespace):
         return False
     pins = await image_pins.refresh(call, [spec], namespace, is_for_all=False)
-    call.warnings += pins.warnings
-    found = pins.resolved.get(spec.image)
-    if found is None or found.digest == app.spec.image_digest:
+    running = RunningImages(call.state, [app.spec])
+    spec = running.pin(spec, pins.resolved)
+    call.warnings += [*pins.warnings, *running.warnings]
+    if spec.image_digest in ("", app.spec.image_digest):
         return False
-    change = Change(image=spec.image, image_digest=found.digest, image_architectures=found.architectures)
+    change = Change(image=spec.image, image_digest=spec.image_digest, image_architectures=spec.image_architectures)
     try:
         await call.propose(CreateDeployment(name, change, execute=True), about=("apps", name))
     except (Conflict, PermissionDenied) as refusal:

@@ -22,9 +22,11 @@ from api.formats.catalog.model import (
     TemplateInstallBody,
     TemplatesAnswer,
     TemplateStacksAnswer,
+    TemplateUpgradeAnswer,
+    TemplateUpgradeBody,
 )
 from api.http.errors import InvalidRequest, NotFound
-from api.http.parameter import Parameter
+from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from consensus.commands import DeleteCatalogSource, SetCatalogSource
@@ -33,6 +35,7 @@ from consensus.model.namespace import Name
 from consensus.rights.access import SEE_ENV, Access
 
 _SOURCE = Parameter("source", description="the only source to look in; by default all")
+_REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by default, results are cached for 6 hours")
 
 
 async def search_templates(call: Call) -> Response:
@@ -77,10 +80,17 @@ async def install_template(call: Call) -> Response:
 
 
 async def list_template_stacks(call: Call) -> Response:
-    """List the stacks that were installed from templates, and whether these have changed since."""
+    """List the stacks that were installed from templates, and whether they have newer templates or images."""
     from api.formats.catalog import installing
 
-    return Response(await installing.list_installed(call))
+    return Response(await installing.list_installed(call, refresh=bool(call.query.boolean(_REFRESH.name))))
+
+
+async def upgrade_template_stack(call: Call) -> Response:
+    """Upgrade a stack from a template to the newest images of its tags. Its settings stay as they are."""
+    from api.formats.catalog import upgrading
+
+    return Response(await upgrading.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
 
 
 async def list_catalog_sources(call: Call) -> Response:
@@ -159,7 +169,21 @@ ROUTES = (
         replicated=False,
     ),
     Route(
-        method="GET", path="/catalog/installed", **_DEPLOYERS, handler=list_template_stacks, answer=TemplateStacksAnswer
+        method="GET",
+        path="/catalog/installed",
+        **_DEPLOYERS,
+        handler=list_template_stacks,
+        parameters=(_REFRESH,),
+        answer=TemplateStacksAnswer,
+    ),
+    Route(
+        method="POST",
+        path="/catalog/upgrade",
+        **_DEPLOYERS,
+        handler=upgrade_template_stack,
+        body=TemplateUpgradeBody,
+        answer=TemplateUpgradeAnswer,
+        replicated=False,
     ),
     Route(
         method="GET", path="/catalog/sources", **_DEPLOYERS, handler=list_catalog_sources, answer=CatalogSourcesAnswer

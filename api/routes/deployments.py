@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, NotFound
+from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
@@ -162,6 +163,8 @@ async def create(call: Call) -> Response:
         environment=body.environment,
         labels=body.labels,
     )
+    if before is not None and body.image is None and not isinstance(body.strategy, ABTesting):
+        pins = image_pins.share_digests(pins, before)
     strategy = pins.pin_strategy(body.strategy, default)
     recorded = await record(call, CreateDeployment(app=name, change=change, strategy=strategy))
     warnings = list_update_warnings(call, recorded, pins)
@@ -203,7 +206,8 @@ async def promote(call: Call) -> Response:
 async def update_app(call: Call) -> Response:
     """Replace the spec of an app. Its `update_strategy` rolls the change out.
 
-    Without `image_digest`, the tag is resolved to its current digest in the registry.
+    Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest stays in a
+    catalogue app, if only routes of a stack's service change, and if the new digest was rolled back; see `pull`.
     """
     name = call.path["app_name"]
     app = call.state.apps.get(name)
@@ -211,7 +215,7 @@ async def update_app(call: Call) -> Response:
     body = await call.decode_body(AppSpec)
     await call.refuse(body.problems())
     spec = await call.place_replacement(body, "app_name", before)
-    done = await update(call, name, spec, before)
+    done = await update(call, name, spec, before, pulls=bool(call.query.boolean("pull")))
     return Response(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
 
 
@@ -247,7 +251,7 @@ async def revert(call: Call) -> Response:
         authorise_data_access(call, stored)
     strategy = body.strategy or _way_back(app, entry)
     images = images_without_digest(strategy) if app.spec.resolve_image else []
-    pins = await image_pins.resolve(call, images, spec.namespace)
+    pins = image_pins.share_digests(await image_pins.resolve(call, images, spec.namespace), spec)
     command = CreateDeployment(
         app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy(strategy), execute=True
     )
@@ -319,6 +323,7 @@ ROUTES = (
         access=Access.OPERATE,
         permission="apps:update",
         handler=update_app,
+        parameters=(Parameter("pull", Kind.BOOLEAN, "resolve tags without `image_digest` in all cases"),),
         body=AppSpec,
         answer=UpdateAnswer,
         subject=_APP,

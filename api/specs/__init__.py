@@ -7,6 +7,7 @@ data_access.py      who may use secrets and config files in containers and route
 data_body.py        the values of secrets and the contents of config files in request bodies
 engine_warnings.py  warnings about what container engines make of a spec otherwise than its author may expect
 image_pins.py       resolves the images of a deploy to digests, once, at the node that receives the request
+kept_images.py      when an update keeps the running digest although the tag may have moved
 port_warnings.py    warnings about ports of the mode `host`
 secret_values.py    compares the sealed values of secrets with given ones
 side_by_side.py     asks about the images of a spec concurrently

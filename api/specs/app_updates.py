@@ -12,8 +12,9 @@ from api.specs.anonymous_data import warn_of_loss, warn_of_strategy
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.image_pins import Pins
+from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
 from consensus.commands import CreateDeployment
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
 from consensus.model.strategy import Strategy
 from consensus.outcomes import Recorded
@@ -27,19 +28,32 @@ class Update(Struct, frozen=True):
     warnings: list[str]
 
 
-async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None) -> Update:
+async def pin_images(call: Call, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False) -> tuple[AppSpec, Pins]:
+    """Return `spec` with its digests, and the digests for its hooks. `pulls`: whether new images were requested."""
+    state, spec = call.state, image_pins.drop_stale_digests(spec, before)
+    running, kept, warnings = RunningImages(state, [] if before is None else [before]), {}, []
+    if before is not None and not pulls:
+        if STACK_LABEL in before.labels and changes_only_routes(state, before, spec):
+            kept = running.find(spec)
+        elif is_from_catalog(state, before):
+            kept, advice = running.find(spec), f"`hivemind catalog upgrade {before.namespace}` gets newer images"
+            warnings = [f"{tag} keeps its running digest; {advice}" for tag in kept if kept[tag].digest]
+    tags = [tag for tag in image_pins.list_unresolved_images(spec, spec.update_strategy) if tag not in kept]
+    pins = await image_pins.resolve(call, tags, spec.namespace, before)
+    spec = running.pin(spec, pins.resolved | kept, retries=pulls)
+    return spec, image_pins.share_digests(Pins(pins.resolved, [*pins.warnings, *warnings, *running.warnings]), spec)
+
+
+async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False) -> Update:
     """Replace the spec of the app with the key `name`. Raises ApiError."""
     authorise_data_access(call, spec)
-    spec = image_pins.drop_stale_digests(replace(spec, name=name), before)
-    pins = await image_pins.resolve(
-        call, image_pins.list_unresolved_images(spec, spec.update_strategy), spec.namespace, before
-    )
+    spec, pins = await pin_images(call, replace(spec, name=name), before, pulls=pulls)
     strategy = pins.pin_strategy(None, spec.update_strategy)
-    command = CreateDeployment(app=name, change=Change(spec=pins.pin_spec(spec)), strategy=strategy, execute=True)
+    command = CreateDeployment(app=name, change=Change(spec=spec), strategy=strategy, execute=True)
     state = call.state
     recorded = await record(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
-    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, state, [pins.pin_spec(spec)])]
+    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, state, [spec])]
     return Update(recorded.deployment_id, warnings)
 
 

@@ -4,6 +4,7 @@ The digest is stored with the spec, so that all replicas run the same image, whe
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
 deployment, and in its hooks and variants. Scaling, rollbacks and deployments that change other settings keep the stored
 digest. So do a restart and a deploy of files that leaves an app as it is, unless they ask for `refresh`.
+`kept_images` has the other cases in which the running digest stays.
 
 An unreachable registry does not prevent a deploy. An image that the app already has keeps its digest; any other is
 deployed by its tag, which each node then resolves itself. The response says so in `warnings`.
@@ -23,7 +24,7 @@ from api.specs.side_by_side import run_for_each
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import ImageFound, lacks_digest, with_digest
-from consensus.model.image_pin import images_without_digest, with_digests
+from consensus.model.image_pin import images_without_digest, map_tags, with_digests
 from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Strategy
@@ -50,6 +51,18 @@ class Pins(Struct, frozen=True):
         if wanted is None or self.resolved.keys().isdisjoint(images_without_digest(wanted)):
             return given
         return with_digests(wanted, self.resolved)
+
+
+def unpin(spec: W) -> W:
+    """Return `spec` without the digests of images."""
+    spec = replace(spec, image_digest="", image_architectures=[])
+    return spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))
+
+
+def share_digests(pins: Pins, spec: WorkloadSpec) -> Pins:
+    """Return `pins` with the digests of `spec`, for its hooks. A migration must be of the same version as its app."""
+    own = {tag: found for tag, found in map_tags(spec).items() if found.digest}
+    return replace(pins, resolved=pins.resolved | own)
 
 
 def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
@@ -104,14 +117,19 @@ async def resolve(call: Call, images: Iterable[str], namespace: str, before: Wor
     return _make_pins(*await _look_up(call, images, namespace), before)
 
 
-async def refresh(call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, is_for_all: bool) -> Pins:
-    """Look up the tags with `pull_policy: always` again, or all tags, so that a new image counts as a change."""
+def list_followed_images(specs: Iterable[WorkloadSpec], *, is_for_all: bool = False) -> list[str]:
+    """Return the unresolved tags with `pull_policy: always`, or all of them."""
     images: list[str] = []
     for spec in specs:
         named: list[WorkloadSpec | SideContainer] = [spec, *spec.side_containers]
         chosen = {one.image for one in named if is_for_all or one.pull_policy == "always"}
         images += filter(chosen.__contains__, list_unresolved_images(spec)) if chosen else ()
-    resolved, failures = await _look_up(call, images, namespace)
+    return images
+
+
+async def refresh(call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, is_for_all: bool) -> Pins:
+    """Look up the tags with `pull_policy: always` again, or all tags, so that a new image counts as a change."""
+    resolved, failures = await _look_up(call, list_followed_images(specs, is_for_all=is_for_all), namespace)
     return Pins(
         resolved, [f"no newer image of {image} was looked for: {why}" for image, why in sorted(failures.items())]
     )

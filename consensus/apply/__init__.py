@@ -26,6 +26,7 @@ encryption.py      encryption of the overlay
 global_app.py      apps with a replica on each node
 http_route.py      domains and paths of apps
 image_scan.py      results of image scans; image_update.py: new images of apps
+rolled_back_images.py  the digests that an app was rolled back from
 job.py             jobs; run.py: their runs
 join_token.py      join tokens
 login_provider.py  OpenID Connect providers, and the groups and tenants of their users

@@ -24,7 +24,7 @@ from consensus.model.cluster import Cluster
 from consensus.model.database import Database
 from consensus.model.deployment import Deployment
 from consensus.model.event import Event, EventPosition, EventType
-from consensus.model.image_update import ImageCheck
+from consensus.model.image_update import ImageCheck, RolledBackImages
 from consensus.model.job import Job
 from consensus.model.node import Node, RemovedNode
 from consensus.model.origin import OnceRecord, Origin
@@ -354,6 +354,8 @@ class Draft:
         if app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)
         self._forget_image_check(app)
+        if app.name in self.state.image_rollbacks:
+            self.delete(RolledBackImages, app.name)
         for name, revision in self.state.find(lookups.SPECS_BY_OWNER, app.name):
             self._forget_unused_spec(name, revision)
 

@@ -2,26 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from consensus.apply import deployment
 from consensus.apply.draft import Draft
 from consensus.commands import CreateDeployment, DeployNewImages, RecordImageCheck
 from consensus.model.app import App
-from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
-from consensus.model.image import ImageFound, pinned
-from consensus.model.image_pin import images_of, with_digests
+from consensus.model.image import pinned
+from consensus.model.image_pin import images_of, map_tags, replace_digests, with_digests
 from consensus.model.image_update import ImageCheck, NewImage
-from consensus.model.side_container import SideContainer
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.image_updates import list_due_images
+from consensus.queries.image_updates import list_due_images, list_rolled_back
 from consensus.queries.owners import explain_stop
 from consensus.store.state import State
-
-C = TypeVar("C", bound=AppSpec | SideContainer)
 
 
 def record(draft: Draft, command: RecordImageCheck) -> AnyOutcome:
@@ -40,8 +34,9 @@ def _pin(new: NewImage) -> str:
 
 
 def _list_past_images(state: State, app: App) -> set[str]:
-    """Return the images in the app's history. Somebody may have left them by a rollback, which must last."""
-    return {image for entry in app.history for image in images_of(state.specs[app.name, entry.revision])}
+    """Return the images in the app's history, and those that it was rolled back from."""
+    past = {image for entry in app.history for image in images_of(state.specs[app.name, entry.revision])}
+    return past | {pinned(tag, digest) for tag in map_tags(app.spec) for digest in list_rolled_back(state, app.name)}
 
 
 def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
@@ -56,14 +51,7 @@ def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
     found = {new.image: new.found for new in due if _pin(new) not in past}
     if not found:
         return Done()
-    spec = _renew(app.spec, found).with_sides(lambda side: _renew(side, found))
+    spec = replace_digests(app.spec, found)
     # As in a user's update, the hooks run, and those with the same tag get the same image.
     strategy = None if spec.update_strategy is None else with_digests(spec.update_strategy, found)
     return deployment.create(draft, CreateDeployment(app.name, Change(spec=spec), strategy, execute=True))
-
-
-def _renew(container: C, found: dict[str, ImageFound]) -> C:
-    new = found.get(container.image)
-    if new is None or container.pull_policy == "never":
-        return container
-    return replace(container, image_digest=new.digest, image_architectures=new.architectures)

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import update_snapshot
+from consensus.apply import rolled_back_images, update_snapshot
 from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
@@ -153,6 +153,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
         provide_volumes(draft, spec)
+    rolled_back_images.record_update(draft, app, specs[0])
     app = record_followed(draft.state, app, specs[0], starts=not same)
     app = replace(app, rollout=deployment.id, data_versions=deployment.data_versions)
     draft.put_app(app)
@@ -343,6 +344,9 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
 def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
     """Begin the rollback to the old revision. If its replicas are still on standby, they receive requests at once."""
     stop_hooks(draft, deployment, reason)
+    specs = draft.state.specs
+    restored = specs[app.name, deployment.old_revision] if deployment.promoted else app.spec
+    rolled_back_images.record_rollback(draft, (specs[app.name, each] for each in deployment.new_revisions), restored)
     if not deployment.promoted:
         if app.standby is not None:
             app = replace(app, standby=Standby(app.standby.revision, 0, 0.0))

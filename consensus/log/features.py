@@ -293,6 +293,8 @@ CATALOG = 5
 """From this level on, the cluster keeps collections of templates."""
 ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
+ROLLED_BACK_IMAGES = 6
+"""From this level on, the cluster remembers the digests that an app was rolled back from."""
 CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

@@ -6,6 +6,9 @@ from msgspec import Struct
 
 from consensus.model.namespace import Name
 
+TEMPLATE_SECRET = "hivemind.template"
+"""The secret in which a stack remembers the template that it was installed from."""
+
 
 class CatalogSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A repository or a folder of templates, as it was when it was last read.

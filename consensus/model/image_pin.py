@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -10,7 +11,29 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.hook import Hook, Hooks
 from consensus.model.image import ImageFound, lacks_digest, pinned, with_digest
 from consensus.model.job import JobSpec
+from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, Strategy, Variant
+from consensus.model.workload import WorkloadSpec
+
+C = TypeVar("C", bound=AppSpec | SideContainer)
+
+
+def map_tags(spec: WorkloadSpec) -> dict[str, ImageFound]:
+    """The digests of the containers of `spec`, by image name; "" for an image that is not pinned."""
+    containers: list[WorkloadSpec | SideContainer] = [*spec.side_containers, spec]
+    return {one.image: ImageFound(one.image_digest, one.image_architectures) for one in containers}
+
+
+def replace_digests(spec: AppSpec, found: Mapping[str, ImageFound]) -> AppSpec:
+    """`spec` with the digests in `found`, in place of those that its containers have."""
+
+    def renew(container: C) -> C:
+        new = found.get(container.image)
+        if new is None or container.pull_policy == "never":
+            return container
+        return replace(container, image_digest=new.digest, image_architectures=new.architectures)
+
+    return renew(spec).with_sides(renew)
 
 
 def images_without_digest(strategy: Strategy | None) -> list[str]:

@@ -68,3 +68,10 @@ class ImageCheck(Struct, frozen=True, kw_only=True, omit_defaults=True):
     checked_at_s: float | None = None
     images: tuple[NewImage, ...] = ()
     problem: str = ""
+
+
+class RolledBackImages(Struct, frozen=True, kw_only=True):
+    """The digests that an app was rolled back from, oldest first. Only an explicit request deploys them again."""
+
+    app: str
+    digests: tuple[str, ...]

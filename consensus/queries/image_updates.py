@@ -45,3 +45,9 @@ def list_due_images(state: State, app: App) -> list[NewImage]:
     if app.rollout or is_stopped(state, app):
         return []
     return [new for new in list_new_images(state, app) if not new.tried]
+
+
+def list_rolled_back(state: State, app: str) -> tuple[str, ...]:
+    """Return the digests that the app with this key was rolled back from."""
+    row = state.image_rollbacks.get(app)
+    return () if row is None else row.digests

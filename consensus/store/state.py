@@ -35,7 +35,7 @@ from consensus.model.deployment import Deployment, shares
 from consensus.model.domain_health import DomainHealth
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan
-from consensus.model.image_update import ImageCheck
+from consensus.model.image_update import ImageCheck, RolledBackImages
 from consensus.model.isolation import Isolation
 from consensus.model.job import Job
 from consensus.model.join_token import JoinToken
@@ -212,6 +212,7 @@ class State(Struct, frozen=True, kw_only=True):
     domain_health: Annotated[Map[str, DomainHealth], Table(key="domain", level=5)] = Map()
     databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
     catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
+    image_rollbacks: Annotated[Map[str, RolledBackImages], Table(key="app", level=6)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

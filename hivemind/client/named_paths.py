@@ -23,6 +23,7 @@ OTHERS = (
     "/catalog/installed",
     "/catalog/sources",
     "/catalog/templates",
+    "/catalog/upgrade",
     "/containers",
     "/deploy",
     "/deployments",

@@ -1,10 +1,10 @@
-"""Deploys of stacks to nodes of older versions, which refuse stages, and below level 4 the newer fields of mounts."""
+"""Requests to nodes of older versions, which refuse newer query parameters, stages and fields of mounts."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from hivemind.client.errors import ApiError
 from hivemind.terminal.remarks import warn
@@ -12,8 +12,19 @@ from hivemind.terminal.remarks import warn
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
+T = TypeVar("T")
 _REFUSAL = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
 _NO_STAGES = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
+
+
+def send_with_flag(send: Callable[..., T], name: str) -> T:
+    """Call `send` with the query parameter `name`, and again without it if the node does not know it."""
+    try:
+        return send(**{name: "true"})
+    except ApiError as error:
+        if f"unknown parameter {name!r}" not in error.message:
+            raise
+    return send()
 
 
 async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *, quiet: bool) -> Any:

@@ -175,6 +175,7 @@ class Seeded:
             "/cicd/pipelines": {**fresh, "repository_url": "https://example.com/web"},
             "/cicd/pipelines/{id}": {"name": self.pipeline, "repository_url": "https://example.com/other"},
             "/deployments": {"app_name": self.app, "image": "y"},
+            "/catalog/upgrade": {"name": self.namespace},
             "/catalog/install": {"template": "none", "name": self.namespace},
             "/helm/charts/fetch": {"chart": "none/none", "namespace": self.namespace},
             "/images/remove": {"image": f"{self.namespace}-image", "namespace": self.namespace},

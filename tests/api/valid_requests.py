@@ -247,6 +247,7 @@ _CASES = {
     "POST /helm/releases/{release_name}/rollback": Case({"revision": 1}),
     "POST /helm/releases/{release_name}/test": Case({"detach": True}, before=[_add_helm_test]),
     "DELETE /helm/releases/{release_name}": Case(),
+    "POST /catalog/upgrade": Case({"name": "demo"}),
     "POST /catalog/install": Case({"template": "book", "name": "new", "domain": "new.test"}),
     "PUT /catalog/sources/{source_name}": Case({"template_files": TEMPLATE}, "new"),
     "POST /cicd/pipelines/{id}/trigger": Case({}),

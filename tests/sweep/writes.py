@@ -282,8 +282,15 @@ def _catalog(scene: Scene) -> dict[str, Any]:
         scene.daemon.data("PUT", f"/catalog/sources/{name}", files)
         return Write(None, [name])
 
+    def upgrade(name: str) -> Write:
+        scene.daemon.data(
+            "POST", "/catalog/install", {**files, "name": name, "domain": f"{name}.test", "values": {"B": "c"}}
+        )
+        return Write({"name": name})
+
     search = [("GET", "/catalog/templates")]
     return {
+        "POST /catalog/upgrade": [upgrade],
         "POST /catalog/install": [partial(install, {"template": "team/book"}), partial(install, files)],
         "PUT /catalog/sources/{source_name}": [
             lambda name: Write({"url": scene.stand_ins.git, "branch": "main"}, [name], then=search),

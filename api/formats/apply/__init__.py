@@ -4,6 +4,7 @@ changes.py    the operations that turn the stack that the cluster has into the w
 checkpoints.py  what a deploy of a stack replaces, and the return to it
 ciphertext.py finds values that SOPS has encrypted
 deploying.py  carries out what a stack or manifests ask for, as one change
+digests.py    chooses the image digests of a deploy
 endpoints.py  adapts the names of services to clusters that cannot give them stable addresses
 free_ports.py chooses the ports of the nodes that a file leaves open
 fields.py     the fields that a plan changes, for people to read

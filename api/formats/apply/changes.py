@@ -14,6 +14,7 @@ from api.formats.apply.moves import Entrances, list_moving
 from api.formats.apply.notes import Note
 from api.formats.apply.volume_policies import describe_policy, list_policy_changes
 from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
+from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
 from consensus.apply.rollout import target_spec
 from consensus.log.features import ENDING_APPS
@@ -456,14 +457,8 @@ def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
     Digests count only where `wanted` has them, because the cluster adds the others.
     """
     digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
-    return _unpin(present) == _unpin(wanted) and all(new in ("", old) for old, new in digests)
+    return unpin(present) == unpin(wanted) and all(new in ("", old) for old, new in digests)
 
 
 def _list_digests(spec: WorkloadSpec) -> list[str]:
     return [spec.image_digest, *(side.image_digest for side in spec.side_containers)]
-
-
-def _unpin(spec: W) -> W:
-    """Return `spec` without the digests of images."""
-    spec = replace(spec, image_digest="", image_architectures=[])
-    return spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))

@@ -15,6 +15,7 @@ from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
 from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
 from api.formats.apply.ciphertext import note_ciphertext
+from api.formats.apply.digests import plan_with_digests
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
 from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
@@ -49,14 +50,12 @@ from consensus.log.features import (
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
-from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.unresolved_references import describe
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
 """Network policies belong to no namespace, so a role for a namespace lacks it."""
@@ -142,14 +141,9 @@ async def deploy(
     suggestions = wanted.suggestions if suggests else ()
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes, *suggestions))
     wanted = replace(wanted, jobs={name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()})
-    # A rebuilt image of the cluster is a change, although its name is the same.
-    wanted = _pin_all(wanted, image_pins.pin_held_images(call.state, wanted.workloads, namespace))
     if stage == "last":
         # What the first stage has begun must not begin again.
         wanted = replace(wanted, starts=False, repeated=frozenset())
-    followed = [] if stage == "last" else wanted.workloads
-    fresh = await image_pins.refresh(call, followed, namespace, is_for_all=wanted.pulls)
-    wanted = _pin_all(wanted, fresh)
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
     wanted = adapt_port_modes(call.state, adapt_endpoints(call.state, wanted))
@@ -168,28 +162,18 @@ async def deploy(
         except Misplaced as error:
             raise Conflict(str(error)) from None
 
-    # In threads, because hundreds of apps take longer than the event loop may be held.
-    planned = await trio.to_thread.run_sync(plan, wanted)
-    # Look up all images at once. Otherwise, each operation would wait for its own.
-    images = [
-        image for each in planned if each.spec is not None for image in image_pins.list_unresolved_images(each.spec)
-    ]
-    pins = await image_pins.resolve(call, images, namespace)
-    if owner is not None and owner.label == STACK_LABEL and (moved := _list_moved_tags(state, namespace, pins)):
-        # Services that share a tag, as a server and its worker do, must not run different versions.
-        text = "is a new image, which all services with this tag get, since one of them is new or has changed"
-        wanted = replace(_pin_all(wanted, pins), notes=(*wanted.notes, *(Note(image, text) for image in moved)))
-        planned = await trio.to_thread.run_sync(plan, wanted)
+    pinned = await plan_with_digests(call, namespace, wanted, plan, owner=owner, stage=stage)
+    wanted, planned = pinned.wanted, pinned.planned
 
     def complete(planned: Sequence[Planned]) -> list[Planned]:
-        return [each.complete_body(pins.pin_spec) for each in planned]
+        return [each.complete_body(lambda spec: spec) for each in planned]
 
     planned = await trio.to_thread.run_sync(complete, planned)
     is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
     if dry_run:
         await _rehearse(call, planned, more, applied=not follows_hooks)
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
-        objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields, pins) for each in planned])
+        objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
         done = Deployed(objects, [])
     elif is_of_stack and state.feature_level >= WHOLE_DEPLOYS:
         first = (
@@ -221,9 +205,9 @@ async def deploy(
         *warn_of_placement(call.state, specs),
         *warn_of_domain_ports(call, specs),
         *warn_of_host_mode(call.state, specs),
-        *await warn_of_loss(call, state, map(pins.pin_spec, wanted.apps.values())),
+        *await warn_of_loss(call, state, wanted.apps.values()),
     ]
-    of_images = [*fresh.warnings, *pins.warnings, *call.image_warnings]
+    of_images = [*pinned.warnings, *call.image_warnings]
     notes = [*note_takeovers(namespace, planned), *wanted.notes]
     return replace(done, warnings=[*map(str, notes), *done.warnings, *of_images, *ignored])
 
@@ -241,23 +225,6 @@ async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variab
         error = PermissionDenied if lacked else Conflict
         raise error(f"{describe(found)}: the files refer to secret variables, which cannot be filled in {why}")
     return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
-
-
-def _list_moved_tags(state: State, stack: str, pins: image_pins.Pins) -> list[str]:
-    """Return the images for which `pins` have another digest than an app of the stack has."""
-    specs = (app.spec for app in list_labelled(state, "apps", stack, STACK_LABEL, stack)) if pins.resolved else ()
-    known = {(spec.image, spec.image_digest) for spec in specs if spec.image in pins.resolved and spec.image_digest}
-    return sorted({image for image, digest in known if digest != pins.resolved[image].digest})
-
-
-def _pin_all(wanted: Wanted, pins: image_pins.Pins) -> Wanted:
-    if not pins.resolved:
-        return wanted
-    return replace(
-        wanted,
-        apps={name: pins.pin_spec(spec) for name, spec in wanted.apps.items()},
-        jobs={name: pins.pin_spec(spec) for name, spec in wanted.jobs.items()},
-    )
 
 
 async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
@@ -297,10 +264,7 @@ async def _prepare_fields(
     return PlanFields(state, renewed, files if may_read else None, texts)
 
 
-def _describe_plan(planned: Planned, fields: PlanFields, pins: image_pins.Pins) -> DeployedObject:
-    if isinstance(planned.after, WorkloadSpec) and planned.spec is not None:
-        # The tag of the image may have moved.
-        planned = replace(planned, after=pins.pin_spec(planned.after))
+def _describe_plan(planned: Planned, fields: PlanFields) -> DeployedObject:
     return replace(_describe_object(planned), fields=fields.describe(planned))
 
 

@@ -23,4 +23,5 @@ wishes.py       what the apps want of their machines, and how to log in to them
 merging.py      carries the changes between two versions of a template over to a user's files
 records.py      what a stack remembers of its template
 installing.py   plans and deploys a template
+upgrading.py    finds newer images, and upgrades a stack to them
 """

@@ -34,6 +34,7 @@ from api.formats.catalog.protection import describe_copies, describe_pool, descr
 from api.formats.catalog.records import Record, Version, load_record, mark_files, plan_record
 from api.formats.catalog.sources import Catalog, list_sources
 from api.formats.catalog.templates import Template, list_templates
+from api.formats.catalog.upgrading import find_newer_images
 from api.formats.catalog.values import Values
 from api.formats.catalog.wishes import list_logins, list_wants
 from api.formats.compose.deploying import StackBody, deploy_project, list_present, translate_stack
@@ -43,6 +44,7 @@ from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import load_variables, plan_variables
 from api.formats.helm.releases import SEE_VALUES
 from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
+from api.specs.side_by_side import run_for_each
 from api.views.stack import apps_by_stack, list_stack_names
 from consensus.log.features import CATALOG
 from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
@@ -175,8 +177,8 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     )
 
 
-async def list_installed(call: Call) -> TemplateStacksAnswer:
-    """Return the stacks from templates that the user may deploy."""
+async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
+    """Return the stacks from templates that the user may deploy. `refresh`: whether to ignore cached lookups."""
     templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
     offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
     for name in filter(call.identity.reach(SEE_ENV).holds, list_stack_names(call.state)):
@@ -189,7 +191,15 @@ async def list_installed(call: Call) -> TemplateStacksAnswer:
             continue
         is_outdated = None if template is None or version is None else version.revision != template.revision
         stacks.append(TemplateStack(name=name, template=record.template, domain=record.domain, is_outdated=is_outdated))
-    return TemplateStacksAnswer(stacks, warnings)
+
+    async def add_images(index: int) -> None:
+        stack = stacks[index]
+        images, problems = await find_newer_images(call, stack.name, refresh=refresh)
+        stacks[index] = replace(stack, new_images=None if problems and not images else images)
+        warnings.extend(f"stack {stack.name}: {problem}" for problem in problems)
+
+    await run_for_each(add_images, range(len(stacks)))
+    return TemplateStacksAnswer(stacks, sorted(warnings))
 
 
 async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:

@@ -217,21 +217,67 @@ class InstallationAnswer(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
 
 
+class NewerImage(Struct, frozen=True, kw_only=True):
+    """A tag that points to another image than the one that a service runs.
+
+    Attributes:
+        digest: the running one; null if it is unknown, because the registry was unreachable at the deploy.
+        was_rolled_back: whether the stack was rolled back from `new_digest`. An upgrade then needs `retry`.
+    """
+
+    service: str
+    image: str
+    digest: str | None
+    new_digest: str
+    was_rolled_back: bool
+
+
 class TemplateStack(Struct, frozen=True, kw_only=True):
     """A stack from a template.
 
     Attributes:
         is_outdated: whether its source has another version of the template; null if no source has the template.
+        new_images: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
     """
 
     name: str
     template: str
     domain: str
     is_outdated: bool | None
+    new_images: list[NewerImage] | None = None
 
 
 class TemplateStacksAnswer(Struct, frozen=True):
-    """The stacks that were installed from templates. `warnings` name those whose records cannot be read."""
+    """The stacks that were installed from templates. `warnings` name those that could not be checked."""
 
     stacks: list[TemplateStack]
     warnings: list[str]
+
+
+class TemplateUpgradeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A stack to upgrade to the newest images of its tags.
+
+    Attributes:
+        name: of the stack.
+        retry: whether to include images that were rolled back.
+        revision: from the response to a dry run. The request is refused if the images have changed since.
+        dry_run: whether to return the changes without making them.
+    """
+
+    name: Name
+    retry: bool = False
+    revision: str | None = None
+    dry_run: bool = False
+
+
+class TemplateUpgradeAnswer(Struct, frozen=True, kw_only=True):
+    """The plan or the result of an upgrade. The fields from `objects` on are those of a stack's deploy."""
+
+    name: str
+    message: str
+    revision: str
+    images: list[NewerImage] = []
+    objects: list[DeployedObject]
+    warnings: list[str]
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None

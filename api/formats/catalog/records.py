@@ -16,9 +16,9 @@ from api.formats.catalog.values import Installed
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.stored_variables import open_secret, plan_secret
 from api.http.errors import Conflict, InvalidRequest
+from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.versions import MAX_BYTES
 
-NAME = "hivemind.template"
 _MARK = re.compile(r"^# From the template \S+, version (\w+)\.", re.MULTILINE)
 _ROUTE = re.compile(r"^ +- domain: (\S+)$", re.MULTILINE)
 """A route as `Layout.write` writes it."""
@@ -88,7 +88,7 @@ def _find_mark(files: ComposeFiles | None) -> str:
 
 def load_record(call: Call, stack: str) -> Record | None:
     """Raises Conflict if the secret is something else, and Unavailable."""
-    value = open_secret(call, stack, NAME)
+    value = open_secret(call, stack, TEMPLATE_SECRET)
     if value is None:
         return None
     try:
@@ -96,7 +96,7 @@ def load_record(call: Call, stack: str) -> Record | None:
         return msgspec.msgpack.decode(reader.read(64 * MAX_BYTES), type=Record)
     except (zstandard.ZstdError, msgspec.DecodeError):
         raise Conflict(
-            f"secret {stack}/{NAME} is not the record of a template: delete it, or take another name"
+            f"secret {stack}/{TEMPLATE_SECRET} is not the record of a template: delete it, or take another name"
         ) from None
 
 
@@ -105,4 +105,4 @@ def plan_record(call: Call, stack: str, record: Record) -> dict[str, Operation]:
     value = zstandard.compress(msgspec.msgpack.encode(record))
     if len(value) > MAX_BYTES:
         raise InvalidRequest(f"template: expected files of at most {MAX_BYTES // 1024} KiB when compressed")
-    return plan_secret(call, stack, NAME, value, "The template that the stack is from")
+    return plan_secret(call, stack, TEMPLATE_SECRET, value, "The template that the stack is from")

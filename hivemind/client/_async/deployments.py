@@ -78,7 +78,9 @@ class AsyncDeploymentMethods(AsyncOperations):
     async def update_app(self, app: Spec) -> models.Updated:
         """Replace the spec of an app. Its `update_strategy` rolls the change out.
 
-        Without `image_digest`, the tag is resolved to its current digest in the registry.
+        Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest stays
+        in a catalogue app, if only routes of a stack's service change, and if the new digest was rolled back; see
+        `pull`.
         """
         return typed(await self.put(f"/apps/{path_part(name_of(app))}", app), models.Updated)
 

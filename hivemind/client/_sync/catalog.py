@@ -60,9 +60,16 @@ class SyncCatalogMethods(SyncOperations):
         )
         return typed(self.post("/catalog/install", body), models.Installation)
 
-    def template_stacks(self) -> models.TemplateStacks:
-        """List the stacks that were installed from templates, and whether these have changed since."""
-        return typed(self.get("/catalog/installed"), models.TemplateStacks)
+    def template_stacks(self, *, refresh: bool = False) -> models.TemplateStacks:
+        """List the stacks that were installed from templates, and whether they have newer templates or images."""
+        return typed(self.get("/catalog/installed", refresh=refresh), models.TemplateStacks)
+
+    def upgrade_template_stack(
+        self, name: str, *, retry: bool | None = None, revision: str | None = None, dry_run: bool | None = None
+    ) -> models.TemplateUpgrade:
+        """Upgrade a stack from a template to the newest images of its tags. Its settings stay as they are."""
+        body = given({"name": name, "retry": retry, "revision": revision, "dry_run": dry_run})
+        return typed(self.post("/catalog/upgrade", body), models.TemplateUpgrade)
 
     def catalog_sources(self) -> models.CatalogSources:
         """List the sources of the catalogue."""

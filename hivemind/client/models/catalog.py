@@ -130,24 +130,54 @@ class Installation(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
 
 
+class NewerImage(Struct, frozen=True, kw_only=True):
+    """A tag that points to another image than the one that a service runs.
+
+    Attributes:
+        digest: the running one; null if it is unknown, because the registry was unreachable at the deploy.
+        was_rolled_back: whether the stack was rolled back from `new_digest`. An upgrade then needs `retry`.
+    """
+
+    service: str
+    image: str
+    digest: str | None
+    new_digest: str
+    was_rolled_back: bool
+
+
 class TemplateStack(Struct, frozen=True, kw_only=True):
     """A stack from a template.
 
     Attributes:
         is_outdated: whether its source has another version of the template; null if no source has the template.
+        new_images: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
     """
 
     name: str
     template: str
     domain: str
     is_outdated: bool | None
+    new_images: list[NewerImage] | None = None
 
 
 class TemplateStacks(Struct, frozen=True, kw_only=True):
-    """The stacks that were installed from templates. `warnings` name those whose records cannot be read."""
+    """The stacks that were installed from templates. `warnings` name those that could not be checked."""
 
     stacks: list[TemplateStack]
     warnings: list[str]
+
+
+class TemplateUpgrade(Struct, frozen=True, kw_only=True):
+    """The plan or the result of an upgrade. The fields from `objects` on are those of a stack's deploy."""
+
+    name: str
+    message: str
+    revision: str
+    images: list[NewerImage] = field(default_factory=list)
+    objects: list[DeployedObject]
+    warnings: list[str]
+    deferred: list[DeployedObject] = field(default_factory=list)
+    checkpoint: str | None = None
 
 
 class CatalogSource(Struct, frozen=True, kw_only=True):

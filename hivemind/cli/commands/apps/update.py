@@ -19,6 +19,7 @@ from hivemind.cli.specs.strategy_options import add_strategy_options, make_strat
 from hivemind.cli.specs.unset import clear, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
+from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.terminal.printing import format_yaml, print_warnings, show, show_result
 from hivemind.terminal.remarks import print_remark
 
@@ -91,6 +92,7 @@ def update(
 
     The flags overlay the app's current spec, or --file. ARGS after -- replace the arguments of the container's command.
     With --image or --file, the image's tag is looked up in the registry again; otherwise the app keeps its image.
+    Only --image upgrades a catalogue app, or retries an image that was rolled back.
     """
     from consensus.model.app_spec import AppSpec
 
@@ -102,7 +104,7 @@ def update(
         body |= _merge_lists(base, body)
     if strategy is not None:
         body["update_strategy"] = strategy
-    roll_out(session.narrow_to(body), body, detach, timeout)
+    roll_out(session.narrow_to(body), body, detach, timeout, pulls=options["image"] is not None)
 
 
 def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
@@ -114,11 +116,15 @@ def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str
     }
 
 
-def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float) -> None:
+def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float, *, pulls: bool = False) -> None:
     """Update the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
     path = f"/apps/{path_part(body['name'])}"
     before = _fetch_present(session, body["name"])
-    answer = print_warnings(session.output, session.ask(lambda client: client.put(path, body)))
+
+    def put(**params: str) -> Any:
+        return session.ask(lambda client: client.request("PUT", path, body=body, params=params)).data
+
+    answer = print_warnings(session.output, send_with_flag(put, "pull") if pulls else put())
     outcome = "being updated"
     if not detach:
         from hivemind.deploying.waits.deployment_progress import wait_for_deployment

@@ -19,6 +19,7 @@ from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.changes import show_changes
+from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.outcome import Begun, Watch, conclude_or_exit
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import print_remark, warn, warn_only_once
@@ -27,7 +28,13 @@ from hivemind.terminal.table import escape_controls
 _FETCH_S = 660.0
 """Any request may have to fetch a repository first, for which nodes give git ten minutes."""
 _TEMPLATES = {"TEMPLATE": "id", "CATEGORY": "category", "DESCRIPTION": "description"}
-_INSTALLED = {"STACK": "name", "TEMPLATE": "template", "DOMAIN": "domain", "OUTDATED": "is_outdated"}
+_INSTALLED = {
+    "STACK": "name",
+    "TEMPLATE": "template",
+    "DOMAIN": "domain",
+    "OUTDATED": "is_outdated",
+    "NEW IMAGES": "new_images",
+}
 _SOURCES = {"NAME": "name", "URL": "url", "COMMIT": "commit", "LICENCE": "licence", "READ": "read_at"}
 
 
@@ -83,11 +90,50 @@ def _describe_default(variable: Row) -> str:
     return str(variable["default"] or "(empty)")
 
 
+def _summarise_images(stack: Row) -> Row:
+    if (images := stack.get("new_images")) is None:
+        return {**stack, "new_images": "unknown"}
+    names = (each["service"] + (" (rolled back)" if each["was_rolled_back"] else "") for each in images)
+    return {**stack, "new_images": ", ".join(dict.fromkeys(names)) or "none"}
+
+
 @catalog.command()
-@list_options(_INSTALLED)
+@list_options(_INSTALLED, readable=_summarise_images)
 def ls(session: Session) -> list[Row]:
-    """List the stacks from templates, and whether their sources have newer ones."""
-    return _fetch_rows(session, "/catalog/installed", "stacks")
+    """List the stacks from templates, and whether they have newer templates or images."""
+    return send_with_flag(partial(_fetch_rows, session, "/catalog/installed", "stacks"), "refresh")
+
+
+@catalog.command()
+@click.argument("stack")
+@click.option("--retry", is_flag=True, help="Include images that were rolled back.")
+@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
+@click.option("--timeout", type=Seconds(), default=600.0, show_default=True, help="Seconds to wait for each service.")
+@add_yes_option
+@pass_session
+def upgrade(session: Session, stack: str, retry: bool, dry_run: bool, detach: bool, timeout: float, yes: bool) -> None:
+    """Upgrade a stack to the newest images of its tags, and roll it back if a service fails.
+
+    Its settings stay as they are. `catalog install` applies a newer template.
+    """
+    send, body = partial(_send, session, "POST", "/catalog/upgrade"), {"name": stack, "retry": retry}
+    with warn_only_once():
+        answer = print_warnings(session.output, send(body | {"dry_run": True}))
+        for each in answer["images"] if session.output == "table" else ():
+            _print(f"{each['service']}: {each['image']} {each['digest'] or 'unknown':.19} -> {each['new_digest']:.19}")
+        outcome = "can be upgraded" if answer["images"] else "has nothing to upgrade"
+        if answer["images"] and not dry_run:
+            confirm("A new version may migrate its data, which a rollback does not undo. Upgrade?", yes=yes)
+            answer = print_warnings(session.output, send(body | {"revision": answer["revision"]}))
+            outcome = "is being upgraded" if detach else "is upgraded"
+            if not detach:
+                watch = Watch(replace(session, namespace=stack), stack, timeout, is_attended=True)
+                answer = conclude_or_exit(watch, Begun(answer))
+    if session.output == "table":
+        _print(f"Stack {stack} {outcome}.")
+    else:
+        show(session.output, answer)
 
 
 def _read_folder(path: Path) -> dict[str, str]:
@@ -179,8 +225,8 @@ def install(
 ) -> None:
     """Install a template as a stack, or update the stack to the template's newest version.
 
-    An update keeps the passwords, the earlier flags and your changes of the files. A path that begins with . or /
-    is a template on this machine: a file of Coolify, or a folder of Dokploy.
+    An update keeps the passwords, the running images, the earlier flags and your changes of the files. A path that
+    begins with . or / is a template on this machine: a file of Coolify, or a folder of Dokploy.
     """
     # A bare name stays that of the catalogue beside a folder of the same name, such as an export of its stack.
     is_local = template.startswith((".", "/")) or template.endswith((".yaml", ".yml"))

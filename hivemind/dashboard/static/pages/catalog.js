@@ -11,6 +11,7 @@ import { TabbedPage } from "../parts/page.js";
 import { Empty, Status, prose } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Template } from "./catalog/template.js";
+import { Images, Upgrade, imageState } from "./catalog/upgrade.js";
 
 /** Templates change only when somebody updates a source. */
 const SELDOM = { every: 300 };
@@ -46,7 +47,9 @@ const stateOf = (stack) => (stack.is_outdated === null ? "in no source" : stack.
 const INSTALLED = [
   { title: "Stack", value: (one) => one.name },
   { title: "Template", value: stateOf, show: (one) => html`<${Status} of=${stateOf(one)} why=${one.template} tone=${one.is_outdated ? "busy" : one.is_outdated === null ? "off" : "good"} />` },
-  { title: "Domain", value: (one) => one.domain },
+  { title: "Images", value: imageState, show: (one) => html`<${Images} stack=${one} />` },
+  { title: "Domain", wide: true, value: (one) => one.domain },
+  { title: "", small: true, value: () => "", show: (one) => html`<${Upgrade} stack=${one} />`, width: "130px" },
 ];
 
 function Installed() {

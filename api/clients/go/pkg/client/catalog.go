@@ -24,9 +24,18 @@ func (c *Client) InstallTemplate(ctx context.Context, catalog *types.TemplateIns
 	return one[types.Installation](ctx, c, post, "/catalog/install", catalog)
 }
 
-// TemplateStacks lists the stacks that were installed from templates, and whether these have changed since.
+// TemplateStacks lists the stacks that were installed from templates, and whether they have newer templates or images.
 func (c *Client) TemplateStacks(ctx context.Context) (*types.TemplateStacks, error) {
 	return one[types.TemplateStacks](ctx, c, get, "/catalog/installed", nil)
+}
+
+// UpgradeTemplateStack upgrades a stack from a template to the newest images of its tags. Its settings stay as they
+// are.
+func (c *Client) UpgradeTemplateStack(
+	ctx context.Context, catalog *types.TemplateUpgrade,
+) (*types.TemplateUpgrade, error) {
+	body := without(catalog, "checkpoint", "deferred", "images", "message", "objects", "warnings")
+	return one[types.TemplateUpgrade](ctx, c, post, "/catalog/upgrade", body)
 }
 
 // CatalogSources lists the sources of the catalogue.

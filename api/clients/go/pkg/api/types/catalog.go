@@ -137,7 +137,7 @@ type TemplateLogin struct {
 	Value string `json:"value"`
 }
 
-// TemplateStacks is the stacks that were installed from templates. Warnings name those whose records cannot be read.
+// TemplateStacks is the stacks that were installed from templates. Warnings name those that could not be checked.
 type TemplateStacks struct {
 	Stacks   []TemplateStack `json:"stacks"`
 	Warnings []string        `json:"warnings"`
@@ -150,6 +150,39 @@ type TemplateStack struct {
 	Domain   string `json:"domain"`
 	// IsOutdated: whether its source has another version of the template; null if no source has the template.
 	IsOutdated *bool `json:"is_outdated"`
+	// NewImages: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
+	NewImages []NewerImage `json:"new_images"`
+}
+
+// NewerImage is a tag that points to another image than the one that a service runs.
+type NewerImage struct {
+	Service string `json:"service"`
+	Image   string `json:"image"`
+	// Digest: the running one; null if it is unknown, because the registry was unreachable at the deploy.
+	Digest    string `json:"digest"`
+	NewDigest string `json:"new_digest"`
+	// WasRolledBack: whether the stack was rolled back from NewDigest. An upgrade then needs retry.
+	WasRolledBack bool `json:"was_rolled_back"`
+}
+
+// TemplateUpgrade is a stack to upgrade to the newest images of its tags.
+type TemplateUpgrade struct {
+	// Name: of the stack.
+	Name string `json:"name"`
+	// Retry: whether to include images that were rolled back.
+	Retry bool `json:"retry,omitempty"`
+	// Revision: from the response to a dry run. The request is refused if the images have changed since.
+	Revision string `json:"revision,omitempty"`
+	// DryRun: whether to return the changes without making them.
+	DryRun     bool             `json:"dry_run,omitempty"`
+	Message    string           `json:"message,omitempty"`
+	Images     []NewerImage     `json:"images,omitempty"`
+	Objects    []DeployedObject `json:"objects,omitempty"`
+	Warnings   []string         `json:"warnings,omitempty"`
+	Deferred   []DeployedObject `json:"deferred,omitempty"`
+	Checkpoint string           `json:"checkpoint,omitempty"`
+
+	rest string // of a newer server
 }
 
 // CatalogSources is the sources, in the order in which a name is looked up.

@@ -1046,6 +1046,18 @@ func (c ConfigFile) MarshalJSON() ([]byte, error) {
 	return marshal(plain(c), c.rest)
 }
 
+// UnmarshalJSON keeps the fields that TemplateUpgrade lacks.
+func (t *TemplateUpgrade) UnmarshalJSON(data []byte) error {
+	type plain TemplateUpgrade
+	return unmarshal(data, (*plain)(t), &t.rest)
+}
+
+// MarshalJSON adds the fields that TemplateUpgrade lacks.
+func (t TemplateUpgrade) MarshalJSON() ([]byte, error) {
+	type plain TemplateUpgrade
+	return marshal(plain(t), t.rest)
+}
+
 // UnmarshalJSON keeps the fields that CatalogSource lacks.
 func (c *CatalogSource) UnmarshalJSON(data []byte) error {
 	type plain CatalogSource

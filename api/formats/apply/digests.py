@@ -1,0 +1,125 @@
+"""Chooses the image digests of a deploy. `api.specs.kept_images` says when the running ones stay."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.formats.apply.changes import Planned, find_coming_spec
+from api.formats.apply.stages import Stage
+from api.formats.apply.wanted import Owner, Wanted
+from api.specs import image_pins
+from api.specs.image_pins import W, list_followed_images, list_unresolved_images
+from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.image import ImageFound
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_key
+from consensus.store.state import State
+from consensus.store.tables import list_labelled
+
+_SHARED = "is a new image, which all services with this tag get, since one of them is new or has changed"
+_NOT_FOLLOWED = "was not looked up, because only routes change; deploy again to get its newest image"
+
+
+class PinnedPlan(Struct, frozen=True):
+    """The wanted objects with their digests, and the changes that lead to them."""
+
+    wanted: Wanted
+    planned: list[Planned]
+    warnings: list[str]
+
+
+async def plan_with_digests(
+    call: Call,
+    namespace: str,
+    wanted: Wanted,
+    plan: Callable[[Wanted], list[Planned]],
+    *,
+    owner: Owner | None,
+    stage: Stage | None,
+) -> PinnedPlan:
+    """Look up the tags that the deploy follows. `plan` blocks, and returns the changes for its argument."""
+    state, pulls = call.state, wanted.pulls
+    running = await trio.to_thread.run_sync(RunningImages, state, _list_stored(state, namespace, wanted, owner))
+
+    def keeps(spec: WorkloadSpec) -> bool:
+        return stage == "last" or (not pulls and is_from_catalog(state, spec))
+
+    def pin_known(spec: W) -> W:
+        held = image_pins.pin_held_images(state, [spec], namespace).resolved
+        spec = running.pin(spec, _select_built(state, namespace, held), retries=True)
+        return running.pin(running.keep(spec) if keeps(spec) else spec, held, retries=pulls)
+
+    # In threads, because hundreds of apps take longer than the event loop may be held.
+    wanted = await trio.to_thread.run_sync(_map_specs, wanted, pin_known)
+    planned = await trio.to_thread.run_sync(plan, wanted)
+    rerouted = set() if pulls else await trio.to_thread.run_sync(_list_rerouted, state, planned)
+    changed = {each.name: each.spec for each in planned if each.spec is not None and each.name not in rerouted}
+    followed, warnings = [spec for spec in wanted.workloads if not keeps(spec)], []
+    if rerouted and not changed:
+        warnings += [f"{tag}: {_NOT_FOLLOWED}" for tag in dict.fromkeys(list_followed_images(followed))]
+        followed = []
+    fresh = await image_pins.refresh(call, followed, namespace, is_for_all=pulls)
+    # Look up all images at once. Otherwise, each operation would wait for its own.
+    tags = [
+        tag
+        for spec in changed.values()
+        for tag in list_unresolved_images(spec)
+        if tag not in fresh.resolved and not (keeps(spec) and tag in running.find(spec))
+    ]
+    pins = await image_pins.resolve(call, tags, namespace)
+    # Services that share a tag, as a server and its worker do, must not run different versions.
+    moved = running.list_moved(pins.resolved) if owner is not None and owner.label == STACK_LABEL else []
+    warnings += [f"{tag}: {_SHARED}" for tag in moved]
+    for_all, for_changed = fresh.resolved | {tag: pins.resolved[tag] for tag in moved}, fresh.resolved | pins.resolved
+
+    def pin_found(spec: W) -> W:
+        spec = running.pin(spec, for_changed if spec.name in changed else for_all, retries=pulls)
+        # An update without a digest would look the tag up by itself.
+        return running.keep(spec) if spec.name in rerouted else spec
+
+    pinned = await trio.to_thread.run_sync(_map_specs, wanted, pin_found)
+    if pinned != wanted:
+        planned = await trio.to_thread.run_sync(plan, pinned)
+    return PinnedPlan(pinned, planned, [*warnings, *running.warnings, *fresh.warnings, *pins.warnings])
+
+
+def _list_stored(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[WorkloadSpec]:
+    """Yield the specs of the existing apps and jobs that are wanted, or belong to `owner`."""
+    for table, names in (("jobs", wanted.jobs), ("apps", wanted.apps)):
+        home, rows = map_namespaces(state, table), getattr(state, table)
+        named = [rows[key] for name in names if (key := find_key(home, namespace, name)) is not None]
+        owned = [] if owner is None else list_labelled(state, table, namespace, owner.label, owner.name)
+        for row in {each.name: each for each in (*owned, *named)}.values():
+            yield find_coming_spec(state, row) if isinstance(row, App) else row.spec
+
+
+def _select_built(state: State, namespace: str, held: Mapping[str, ImageFound]) -> dict[str, ImageFound]:
+    """Return the images that were built from the project's files. These files ask for exactly that image."""
+    return {tag: held[tag] for tag in held if (version := state.find_held_image(tag, namespace)) and version.made_from}
+
+
+def _list_rerouted(state: State, planned: Sequence[Planned]) -> set[str]:
+    return {
+        each.name
+        for each in planned
+        if isinstance(each.before, AppSpec)
+        and isinstance(each.spec, AppSpec)
+        and changes_only_routes(state, each.before, each.spec)
+    }
+
+
+def _map_specs(wanted: Wanted, change: Callable[[Any], Any]) -> Wanted:
+    return replace(
+        wanted,
+        apps={name: change(spec) for name, spec in wanted.apps.items()},
+        jobs={name: change(spec) for name, spec in wanted.jobs.items()},
+    )

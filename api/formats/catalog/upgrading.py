@@ -1,0 +1,139 @@
+"""Finds newer images for the stacks from templates, and upgrades a stack to them."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from api.deps import Deps, ImageUnresolved
+from api.dispatch.call import Call
+from api.formats.apply.changes import find_coming_spec, name_old_versions
+from api.formats.apply.deploying import deploy
+from api.formats.apply.wanted import Owner, Wanted
+from api.formats.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
+from api.http.errors import Conflict, NotFound
+from api.specs.image_pins import list_unresolved_images, unpin
+from api.specs.kept_images import RunningImages, is_from_catalog
+from api.specs.side_by_side import run_for_each
+from api.views.stack import apps_by_stack
+from consensus.apply.naming import as_written
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.image import ImageFound
+from consensus.model.image_pin import map_tags, replace_digests
+from consensus.model.namespace import short
+from consensus.rights.access import SEE_ENV
+from consensus.store.state import State
+
+CACHE_S = 6 * 3600.0
+"""An open dashboard lists the stacks twice a minute, and Docker Hub may count each lookup as a pull."""
+RETRY_S = 900.0
+
+
+class _Lookup(Struct, frozen=True):
+    """The registries' responses for a stack while it had the `running` tags and digests."""
+
+    running: frozenset[tuple[str, str]]
+    found: dict[str, ImageFound]
+    problems: list[str]
+    expires_at_s: float
+
+
+class _Lookups:
+    """This node's last lookup for each stack."""
+
+    def __init__(self, deps: Deps) -> None:
+        self._resolve = deps.resolve_image
+        self._known: dict[str, _Lookup] = {}
+
+    async def look_up(self, stack: str, specs: Sequence[AppSpec], now_s: float, *, refresh: bool) -> _Lookup:
+        running = frozenset(pair for spec in specs for pair in _map_running(spec).items())
+        known = self._known.get(stack)
+        if not refresh and known is not None and known.running == running and now_s < known.expires_at_s:
+            return known
+        found, problems = {}, []
+
+        async def resolve(tag: str) -> None:
+            try:
+                if (image := await self._resolve(tag, stack)) is not None:
+                    found[tag] = image
+            except ImageUnresolved as error:
+                problems.append(f"cannot check {tag} for a newer image: {error}")
+
+        await run_for_each(resolve, sorted({tag for tag, _ in running}))
+        self._known = {name: each for name, each in self._known.items() if now_s < each.expires_at_s}
+        self._known[stack] = _Lookup(running, found, sorted(problems), now_s + (RETRY_S if problems else CACHE_S))
+        return self._known[stack]
+
+
+async def find_newer_images(call: Call, stack: str, *, refresh: bool) -> tuple[list[NewerImage], list[str]]:
+    """Return the newer images of a stack, and warnings about the tags that could not be checked."""
+    specs = _list_specs(call.state, stack)
+    lookup = await call.services.get_shared(_Lookups).look_up(stack, specs, call.now_s, refresh=refresh)
+    return _compare(call.state, specs, lookup), lookup.problems
+
+
+async def upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswer:
+    """Deploy the running specs with new digests. This needs no template, and changes no setting. Raises ApiError."""
+    stack = body.name
+    call.identity.authorise_in(SEE_ENV, stack)
+    if not (specs := _list_specs(call.state, stack)):
+        raise NotFound(f"name: there is no stack {stack!r}")
+    if not is_from_catalog(call.state, specs[0]):
+        raise Conflict(f"name: stack {stack!r} is not from a template; use `hivemind stack deploy --pull always`")
+    lookup = await call.services.get_shared(_Lookups).look_up(stack, specs, call.now_s, refresh=True)
+    if lookup.problems and any(digest and tag not in lookup.found for tag, digest in lookup.running):
+        # The images of one application often work only in matching versions. Unpinned ones may be local.
+        raise Conflict(f"stack {stack!r} was not upgraded: {'; '.join(lookup.problems)}")
+    # The stack may have changed during the lookup.
+    specs = _list_specs(call.state, stack)
+    newer = _compare(call.state, specs, lookup)
+    images = [each for each in newer if body.retry or not each.was_rolled_back]
+    revision = hashlib.sha256(msgspec.json.encode(images)).hexdigest()[:12]
+    if body.revision not in (None, revision):
+        raise Conflict(f"revision: the images of stack {stack!r} have changed since the plan")
+    warnings = lookup.problems + [
+        f"{each.service}: {each.image} at {each.new_digest} was rolled back"
+        + ("" if body.retry else f", so it is skipped; `hivemind catalog upgrade {stack} --retry` retries it")
+        for each in newer
+        if each.was_rolled_back
+    ]
+    message = "Stack upgrade started" if images and not body.dry_run else "Nothing was changed"
+    fields = {"name": stack, "message": message, "images": images, "revision": revision}
+    if not images:
+        return TemplateUpgradeAnswer(name=stack, message=message, revision=revision, objects=[], warnings=warnings)
+    found, services = {each.image: lookup.found[each.image] for each in images}, {each.service for each in images}
+    written = (name_old_versions(call.state, as_written(call.state, spec, pins=True)) for spec in specs)
+    apps = {spec.name: replace_digests(spec, found) for spec in written if spec.name in services}
+    wanted = Wanted(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True)
+    owner = Owner(STACK_LABEL, stack)
+    done = await deploy(call, stack, wanted, secret_variables=[], owner=owner, dry_run=body.dry_run)
+    return TemplateUpgradeAnswer(**asdict(done) | fields | {"warnings": [*warnings, *done.warnings]})
+
+
+def _list_specs(state: State, stack: str) -> list[AppSpec]:
+    return [find_coming_spec(state, app) for app in apps_by_stack(state).get(stack, ())]
+
+
+def _map_running(spec: AppSpec) -> dict[str, str]:
+    """Return the digests of the tags that a deploy would look up."""
+    return {tag: map_tags(spec)[tag].digest for tag in list_unresolved_images(unpin(spec))}
+
+
+def _compare(state: State, specs: Sequence[AppSpec], lookup: _Lookup) -> list[NewerImage]:
+    running = RunningImages(state, specs)
+    return [
+        NewerImage(
+            service=short(spec.name),
+            image=tag,
+            digest=digest or None,
+            new_digest=found.digest,
+            was_rolled_back=running.is_rolled_back(found),
+        )
+        for spec in sorted(specs, key=lambda spec: spec.name)
+        for tag, digest in _map_running(spec).items()
+        if (found := lookup.found.get(tag)) is not None and found.digest != digest
+    ]

@@ -1,0 +1,101 @@
+"""Decides when an update keeps the running digest although the tag may have moved. Pure.
+
+A new image may migrate data irreversibly. So without an explicit request, it never comes with the settings of a
+catalogue app, with a change of a stack's routes, or after it was rolled back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from api.specs.image_pins import Pins, W, list_unresolved_images, unpin
+from consensus.apply.naming import as_written
+from consensus.model.anonymous_volume import upgraded
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.image import ImageFound
+from consensus.model.image_pin import map_tags
+from consensus.model.namespace import in_command, short
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.image_updates import list_rolled_back
+from consensus.queries.namespaces import map_namespaces
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+
+def is_from_catalog(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether `spec` belongs to a stack that was installed from a template."""
+    if STACK_LABEL not in spec.labels:
+        return False
+    return find_key(map_namespaces(state, "secrets"), spec.namespace, TEMPLATE_SECRET) is not None
+
+
+def changes_only_routes(state: State, stored: AppSpec, wanted: AppSpec) -> bool:
+    """Return whether the specs differ only in their routes, and in the ports and labels that declare these."""
+
+    def strip(spec: AppSpec) -> AppSpec:
+        labels = {name: value for name, value in spec.labels.items() if not name.startswith("traefik.")}
+        ports = [port for port in spec.ports if port.host_port]
+        return replace(upgraded(unpin(spec)), name="", routes=[], labels=labels, ports=ports)
+
+    present = as_written(state, stored)
+    return present.routes != wanted.routes and strip(present) == strip(wanted)
+
+
+class RunningImages:
+    """The digests of the `stored` specs, which are deployed together. `warnings` collects what `pin` has found."""
+
+    def __init__(self, state: State, stored: Iterable[WorkloadSpec]) -> None:
+        self.warnings: list[str] = []
+        self._own: dict[str, dict[str, ImageFound]] = {}
+        self._rolled_back: set[str] = set()
+        for spec in stored:
+            self._own[short(spec.name)] = map_tags(spec)
+            self._rolled_back.update(list_rolled_back(state, spec.name))
+        self._pairs = [pair for tags in self._own.values() for pair in tags.items()]
+        # The last one wins. A completed migration keeps a digest that its app was rolled back from.
+        self._pairs.sort(key=lambda pair: (pair[1].digest not in self._rolled_back, bool(pair[1].digest)))
+        self._shared = dict(self._pairs)
+
+    def find(self, spec: WorkloadSpec) -> dict[str, ImageFound]:
+        """Return what runs for the unresolved tags of `spec`: in its own containers, or else in the others'.
+
+        The digest is "" for a tag that runs unpinned.
+        """
+        own = self._own.get(short(spec.name), {})
+        return {tag: own.get(tag, self._shared[tag]) for tag in list_unresolved_images(spec) if tag in self._shared}
+
+    def keep(self, spec: W) -> W:
+        """Return `spec` with the running digests."""
+        return Pins(self.find(spec), []).pin_spec(spec)
+
+    def is_rolled_back(self, found: ImageFound) -> bool:
+        return found.digest in self._rolled_back
+
+    def list_moved(self, resolved: Mapping[str, ImageFound]) -> list[str]:
+        """Return the tags for which `resolved` has a new digest that was not rolled back."""
+        new = {tag: found.digest for tag, found in resolved.items() if not self.is_rolled_back(found)}
+        return sorted({tag for tag, old in self._pairs if tag in new and old.digest not in ("", new[tag])})
+
+    def pin(self, spec: W, resolved: Mapping[str, ImageFound], *, retries: bool = False) -> W:
+        """Return `spec` with the `resolved` digests, but with a rolled-back one only if `retries` or its tag is new."""
+        chosen = {tag: resolved[tag] for tag in list_unresolved_images(spec) if tag in resolved}
+        for tag, found in chosen.items():
+            running = self.find(spec).get(tag)
+            if not self.is_rolled_back(found) or running == found:
+                continue
+            if retries or running is None or not running.digest:
+                self.warnings.append(f"{short(spec.name)} retries {tag} at {found.digest}, which was rolled back")
+                continue
+            chosen[tag] = running
+            text = f"{short(spec.name)} keeps its running image, because {tag} at {found.digest} was rolled back"
+            self.warnings.append(f"{text}; to retry it, {_advise_retry(spec, tag)}")
+        return Pins(chosen, []).pin_spec(spec) if chosen else spec
+
+
+def _advise_retry(spec: WorkloadSpec, tag: str) -> str:
+    if isinstance(spec, AppSpec) and tag == spec.image:
+        return f"run `hivemind app update {in_command(spec.name, spec.namespace)} --image {tag}`"
+    return "add the digest to the image's name"
