@@ -17,7 +17,6 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import trio
 from msgspec import UNSET, Struct, UnsetType
 
-from api.admission import image_checks
 from api.dispatch.call import Call, Propose
 from api.dispatch.dispatcher import authorise, format_target, read_query, take_namespace
 from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
@@ -28,16 +27,14 @@ from api.resources.names import Names
 from api.resources.route import Route
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
-from consensus.apply.origin import apply_entry
-from consensus.commands import AnyCommand, Batch
-from consensus.log.entry import CommandId, Entry
+from consensus.commands import AnyCommand
+from consensus.log.entry import CommandId
 from consensus.model.expansion import MAX_ANSWER_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.rights.access import Access
 from consensus.rights.reach import EVERYWHERE
-from consensus.steps import run_steps
 from consensus.store.state import State
 
 MOST_DEPTH = 4
@@ -95,7 +92,8 @@ async def run_atomically(
 ) -> list[Result]:
     """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
 
-    `last` is a command of the request itself, which is applied after them, and has the last of the titles.
+    `last` is a command of the request itself, which is applied after them, and has the last of the titles. It is
+    the cluster's bookkeeping: the handler authorises it, and the namespaces of the route's permission do not limit it.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.
@@ -104,9 +102,9 @@ async def run_atomically(
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        parts = [(one.call, one.require_command()) for one in prepared]
+        parts = [(one.reach, one.require_command()) for one in prepared]
         if last is not None:
-            parts, target = [*parts, (batch, last)], f"{batch.target}, with {target}"
+            parts, target = [*parts, (None, last)], f"{batch.target}, with {target}"
         outcome = await batch.submit_batch(parts, target=target)
         if isinstance(outcome, Refusal):
             raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
@@ -125,22 +123,8 @@ async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequenc
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, nursery)
         nursery.cancel_scope.cancel()
-    if not applied:
-        return
-    command, reach = Batch(commands=[one.require_command() for one in prepared]), tuple(one.reach for one in prepared)
-    batch.image_warnings += await image_checks.check(batch.deps, batch.state, reach, command)
-    origin = Origin(
-        user_id=batch.identity.user_id,
-        address=batch.address,
-        action=batch.route.name,
-        reach=reach if any(reach) else (),
-    )
-    entry = Entry(id=CommandId("dry-run", 1), time_s=batch.now_s, command=command, origin=origin)
-    steps = apply_entry(Draft(batch.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
-    # In a thread, because hundreds of commands take longer than the event loop may be held.
-    _, outcome = await trio.to_thread.run_sync(run_steps, steps)
-    if isinstance(outcome, Refusal):
-        raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
+    if applied and (refusal := await batch.predict_refusal([(one.reach, one.require_command()) for one in prepared])):
+        raise _make_batch_error(translate_refusal(refusal), titles[refusal.operation or 0])
 
 
 async def _prepare_all(

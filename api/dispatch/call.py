@@ -43,7 +43,10 @@ from api.resources.ordered_keys import OrderedKeys
 from api.resources.route import Route, RouteTable
 from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
+from consensus.apply.draft import Draft
+from consensus.apply.origin import apply_entry
 from consensus.commands import AnyCommand, Batch
+from consensus.log.entry import CommandId, Entry
 from consensus.log.features import OWNERS, TRACES
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.namespace import Reach as OriginReach
@@ -51,6 +54,7 @@ from consensus.model.origin import Guard, Once, Origin
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
 from consensus.rights.reach import Reach
+from consensus.steps import run_steps
 from consensus.store.state import State
 
 
@@ -301,6 +305,33 @@ class Call:
 
     async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
         """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
+        self._admit(command)
+        return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
+
+    async def rehearse(self, *commands: AnyCommand) -> None:
+        """Raise the ApiError that proposing `commands` would, and change nothing."""
+        for command in commands:
+            self._admit(command)
+        if refusal := await self.predict_refusal([(self.origin_reach, command) for command in commands]):
+            raise translate_refusal(refusal)
+
+    async def predict_refusal(self, parts: Sequence[tuple[OriginReach | None, AnyCommand]]) -> Refusal | None:
+        """Apply admitted commands, each within its reach, to a draft of the state."""
+        command, reach = Batch(commands=[command for _, command in parts]), tuple(reach for reach, _ in parts)
+        self.image_warnings += await image_checks.check(self.deps, self.state, reach, command)
+        origin = Origin(
+            user_id=self.identity.user_id,
+            address=self.address,
+            action=self.route.name,
+            reach=reach if any(reach) else (),
+        )
+        entry = Entry(id=CommandId("dry-run", 1), time_s=self.now_s, command=command, origin=origin)
+        steps = apply_entry(Draft(self.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
+        # In a thread, because hundreds of commands take longer than the event loop may be held.
+        _, outcome = await trio.to_thread.run_sync(run_steps, steps)
+        return outcome if isinstance(outcome, Refusal) else None
+
+    def _admit(self, command: AnyCommand) -> None:
         admit(self.state, self.author, command)
         admit_placement(self.state, command)
         self.warnings += numbers.judge_command(command)
@@ -309,15 +340,14 @@ class Call:
         admit_variables(self.state, self.author, command, self.now_s)
         if not self.is_recovery:
             self.warnings += admit_references(self.state, self.reach, command, self.deps.secret_values.open)
-        return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 
-    async def submit_batch(self, parts: Sequence[tuple[Call, AnyCommand]], *, target: str) -> AnyOutcome:
+    async def submit_batch(self, parts: Sequence[tuple[OriginReach | None, AnyCommand]], *, target: str) -> AnyOutcome:
         """Propose as one entry the commands that the calls of an atomic batch have submitted.
 
         `submit` has admitted each of them, in the state before it. `target` is for the audit log.
         """
         command = Batch(commands=[command for _, command in parts])
-        reach = tuple(call.origin_reach for call, _ in parts)
+        reach = tuple(reach for reach, _ in parts)
         return await self._commit(command, about=None, target=target, reach=reach)
 
     async def _commit(

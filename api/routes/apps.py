@@ -7,10 +7,6 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.admission import image_checks
-from api.admission.host_access.admission import authorise_spec
-from api.admission.host_access.quota import refuse_replica_volumes
-from api.admission.secret_references import admit_spec
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -145,14 +141,17 @@ async def deploy(call: Call) -> Response:
 async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Response:
     call.require(spec.namespace)
     before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
-    authorise_spec(call.state, call.author, spec, None if before is None else before.spec, spec.update_strategy)
-    refuse_replica_volumes(call.state, spec)
-    call.warnings += admit_spec(call.state, spec, None if before is None else before.spec, call.deps.secret_values.open)
+    if before is None:
+        await call.rehearse(DeployApp(spec))
+    else:
+        call.identity.authorise_in(_TO_UPDATE, spec.namespace)
+        change = Change(spec=replace(spec, name=before.name))
+        await call.rehearse(CreateDeployment(app=before.name, change=change, execute=True))
     plan = call.deps.plan_deploy
     planned = await plan(spec, call.reach.namespaces, updates)
     if isinstance(planned, Refusal):
         raise translate_refusal(planned)
-    warnings = [*warnings, *await image_checks.check(call.deps, call.state, [call.origin_reach], DeployApp(spec))]
+    warnings = [*warnings, *call.image_warnings]
     # Preempted containers may be in namespaces that the client must not see.
     preempted = [i for i in planned.preempted if call.reach.holds(find_namespace(call.state, "tasks", i))]
     placed = sum(one.node_id is not None for one in planned.placements)

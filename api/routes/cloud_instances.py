@@ -114,6 +114,7 @@ async def create_cloud_instance(call: Call) -> Response:
     except UnreachableCluster as error:
         raise Conflict(f"{error}, or create the machine with join: false") from error
     if body.dry_run:
+        await call.rehearse(command)
         try:
             await call.deps.cloud.rehearse(body.name, spec)
         except CloudRefusal as error:

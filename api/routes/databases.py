@@ -7,7 +7,6 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.admission.host_access.admission import authorise_spec
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -200,7 +199,7 @@ async def restore_database(call: Call) -> Response:
     name = (
         short(database.app) if body.replace else body.new_name or f"{short(database.app)[: _LONGEST_NAME - 9]}-restored"
     )
-    volume = data.volume if body.replace else _prepare_beside(call, spec, name)
+    volume = data.volume if body.replace else await _prepare_beside(call, spec, name)
     schedule = "" if body.schedule is None else find_schedule(call, body.schedule).name
     request = RestoreRequest(app=database.app, at_s=at_s, into=volume, schedule=schedule, dry_run=body.dry_run)
     restored = await call.deps.nodes.call(node_id, RESTORE, request)
@@ -213,7 +212,6 @@ async def restore_database(call: Call) -> Response:
         spec = spec if restored.image is None else apply_server_image(spec, data.volume, restored.image)
         row = Volume(name=volume, namespace=spec.namespace, created_at_s=call.now_s, node_id=node_id)
         await call.propose(CreateVolume(volume=row, engine_name=restored.engine_name))
-        call.is_recovery = True
         await call.follow_up().propose(DeployApp(_make_beside(call, spec, name, restored.directory)))
         argument = in_command(name, spec.namespace)
         message = (
@@ -243,7 +241,7 @@ def _read_time(call: Call, text: str) -> float:
     return at_s
 
 
-def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
+async def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
     """Check before the long work that the new app and volume can be made, and return the volume's key."""
     state, namespace = call.state, spec.namespace
     for permission in ("apps:create", "volumes:create"):
@@ -254,7 +252,10 @@ def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
         raise Conflict(f"new_name: there is an app or a volume {name!r} already: delete both, or choose another name")
     beside = _make_beside(call, spec, name, "")
     authorise_data_access(call, beside)
-    authorise_spec(state, call.author, beside, None)
+    call.is_recovery = True
+    await call.rehearse(
+        CreateVolume(Volume(name=volume, namespace=namespace, created_at_s=call.now_s)), DeployApp(beside)
+    )
     return volume
 
 

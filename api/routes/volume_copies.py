@@ -204,6 +204,7 @@ async def promote_volume(call: Call) -> Response:
         message="Nothing was changed",
     )
     if body.dry_run:
+        await call.rehearse(PromoteCopy(volume.name, body.node))
         return Response(answer)
     await call.propose(PromoteCopy(volume.name, body.node))
     return Response(replace(answer, message="Promotion ordered"), status=202)

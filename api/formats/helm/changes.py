@@ -197,7 +197,7 @@ class Change:
         return await self._deploy(self._call, hooks, dry_run=True, follows_hooks=True)
 
     async def _rehearse_objects(self) -> Deployed:
-        plan = partial(self._deploy, self._call, dry_run=True)
+        plan = partial(self._deploy, self._call, dry_run=True, more=self._plan_record(self._make_final_progress()))
         return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
