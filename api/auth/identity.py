@@ -9,7 +9,7 @@ from api.http.errors import PermissionDenied
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.origin import Origin
 from consensus.model.user import ApiKey
-from consensus.rights.access import NAMESPACED, Access, Need
+from consensus.rights.access import CHANGE_NODES, NAMESPACED, Access, Need
 from consensus.rights.grants import Grant
 from consensus.rights.reach import EVERYWHERE, NOWHERE, Reach
 from consensus.store.state import State
@@ -42,6 +42,24 @@ class RunScope(Struct, frozen=True, kw_only=True):
         return Reach(frozenset({self.namespace}))
 
 
+class InputLimit(Struct, frozen=True):
+    """Takes power over nodes from a request that reuses what a user without it has stored.
+
+    Attributes:
+        reach: the namespaces that the request keeps.
+        approval: the command with which an admin lifts the limit.
+    """
+
+    reach: Reach
+    author: str
+    approval: str
+
+    def limit(self, need: Need) -> Reach:
+        if need == CHANGE_NODES:
+            return NOWHERE
+        return self.reach if need.resource in NAMESPACED else EVERYWHERE
+
+
 ENROLMENT = frozenset(
     {"GET /auth/me", "POST /auth/logout", "POST /auth/totp", "POST /auth/totp/confirm", "WS /requests"}
 )
@@ -60,6 +78,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         login: how the user proved who they are, and `session_id` in which session; see `AuditNote`.
         must_enrol: whether the user lacks a required second factor. The grant then allows nothing.
         run: set if the request comes from a run that deploys a stack of this user.
+        input_limits: from the stored inputs that the request has read so far.
     """
 
     user_id: str
@@ -74,6 +93,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     session_id: str = ""
     must_enrol: bool = False
     run: RunScope | None = None
+    input_limits: tuple[InputLimit, ...] = ()
 
     @property
     def without_run(self) -> Identity:
@@ -131,6 +151,8 @@ class Identity(Struct, frozen=True, kw_only=True):
         reach = EVERYWHERE if self.run is None else self.run.limit(need)
         for grant in self.grants:
             reach &= grant.reach(need)
+        for each in self.input_limits:
+            reach &= each.limit(need)
         return reach
 
     def authorise(self, need: Need) -> Reach:

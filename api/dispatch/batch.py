@@ -32,6 +32,7 @@ from consensus.log.entry import CommandId
 from consensus.model.expansion import MAX_ANSWER_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
+from consensus.model.ownership import AuthorRights
 from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.rights.access import Access
 from consensus.rights.reach import EVERYWHERE
@@ -51,6 +52,15 @@ class Operation(Struct, frozen=True, forbid_unknown_fields=True):
     method: str
     path: str
     body: Any = None
+
+
+class RecordWrite(Operation, frozen=True):
+    """An operation with which a deploy stores its own files, variables or revision. No client can send one.
+
+    `author_rights`: those of the earlier version that it stores again; by default those of the request.
+    """
+
+    author_rights: AuthorRights | None = None
 
 
 class Result(Struct, frozen=True, kw_only=True):
@@ -263,6 +273,8 @@ def _prepare(
         state_before=after,
     )
     call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
+    if isinstance(operation, RecordWrite):
+        call.writes_record, call.record_rights = True, operation.author_rights
     return route, call
 
 

@@ -20,7 +20,7 @@ from api.admission.host_access.programs import Author
 from api.admission.pipeline_runs import admit_commit, admit_from_run, admit_variables
 from api.admission.secret_references import admit_references
 from api.auth.authenticator import Authenticator
-from api.auth.identity import Identity
+from api.auth.identity import Identity, InputLimit
 from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
 from api.catch_up import CatchUp
@@ -51,6 +51,7 @@ from consensus.log.features import OWNERS, TRACES
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.namespace import Reach as OriginReach
 from consensus.model.origin import Guard, Once, Origin
+from consensus.model.ownership import AuthorRights
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
 from consensus.rights.reach import Reach
@@ -130,6 +131,7 @@ class Call:
         depth: in how many batches this operation is.
         is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
             then keep their unresolved secret references.
+        writes_record, record_rights: whether the operation is a `RecordWrite`, and its `author_rights`.
     """
 
     def __init__(
@@ -175,6 +177,8 @@ class Call:
         self.span = ""
         self.depth = 0
         self.is_recovery = False
+        self.writes_record = False
+        self.record_rights: AuthorRights | None = None
         self.warnings: list[str] = []
 
     @property
@@ -374,7 +378,12 @@ class Call:
 
     @property
     def author(self) -> Author:
-        return Author(self.identity, self.reach)
+        return Author(self.identity, self.reach, self.writes_record)
+
+    def limit(self, limit: InputLimit) -> None:
+        """Limit the rights of all operations that the request makes from now on."""
+        if limit not in self.identity.input_limits:
+            self._identity = replace(self.identity, input_limits=(*self.identity.input_limits, limit))
 
     @property
     def origin_reach(self) -> OriginReach | None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from msgspec import Struct, field
+from typing import Annotated
+
+from msgspec import Meta, Struct, field
 
 from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
@@ -16,6 +18,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.secrets import NewestVersionAnswer
 from api.specs import data_body
+from api.specs.stored_inputs import find_rights_to_record
 from api.views.versions import (
     ConfigFileDetail,
     ConfigFileItem,
@@ -55,6 +58,7 @@ class ConfigFileChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     Attributes:
         content: the contents of the next version.
+        approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
         encoding: `base64` for contents that are not text.
         allow_empty: whether `content` may be empty, which otherwise counts as a mistake.
     """
@@ -64,6 +68,7 @@ class ConfigFileChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     description: str | None = None
     labels: dict[str, str] | None = None
     allow_empty: bool = False
+    approve: Annotated[int, Meta(ge=1, le=2**31)] | None = None
 
 
 class ContentAnswer(Struct, frozen=True, kw_only=True):
@@ -126,7 +131,7 @@ async def create(call: Call) -> Response:
         updated_at_s=call.now_s,
         updated_by=by,
     )
-    await call.propose(CreateConfigFile(row=row, content=content))
+    await call.propose(CreateConfigFile(row=row, content=content, author_rights=find_rights_to_record(call)))
     return Response(Message(id=body.name, name=body.name, message="Config file created successfully"), status=201)
 
 
@@ -143,7 +148,13 @@ async def update(call: Call) -> Response:
         admit_content(call.state, "config_files", key, "content", content)
     await call.propose(
         UpdateConfigFile(
-            name=key, by=call.identity.username, content=content, description=body.description, labels=body.labels
+            name=key,
+            by=call.identity.username,
+            content=content,
+            description=body.description,
+            labels=body.labels,
+            author_rights=find_rights_to_record(call),
+            approve=body.approve,
         )
     )
     row = call.state.config_files.get(key)

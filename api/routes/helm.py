@@ -17,7 +17,7 @@ from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm import hiding
 from api.formats.helm.changes import Change, Options
 from api.formats.helm.charts.model import RenderedChart, overlay_values
-from api.formats.helm.hooks import Hook, list_hooks
+from api.formats.helm.hooks import Hook, is_hook, list_hooks
 from api.formats.helm.keeping import find_leftover_secrets
 from api.formats.helm.releases import (
     SEE_VALUES,
@@ -41,6 +41,7 @@ from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
+from api.specs.stored_inputs import rely_on
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.quantity import Duration, duration_s
@@ -340,6 +341,11 @@ async def upgrade(call: Call) -> Response:
     given = hiding.restore_hidden(body.values, present.values)
     values = overlay_values(present.values, given) if keeps else given
     name, namespace, number = get_release_name(secret), secret.namespace, secret.version + 1
+    # A chart can look up the data of hooks, which no check has seen if these have never run.
+    if values != body.values or any(
+        is_hook(each) and each["kind"] in ("Secret", "ConfigMap") for each in present.objects
+    ):
+        rely_on(call, secret, namespace, find_deployed_number(secret))
     made = await render_chart(
         call, body, name=name, namespace=namespace, values=values, revision=number, known=present.objects
     )
@@ -354,6 +360,7 @@ async def rollback(call: Call) -> Response:
     secret = _require_release(call)
     number = body.revision or find_earlier_number(secret)
     earlier = load_revision(call, secret, number)
+    rely_on(call, secret, secret.namespace, number)
     revision = replace(
         earlier,
         number=secret.version + 1,
@@ -375,6 +382,7 @@ async def uninstall(call: Call) -> Response:
         hook_timeout_s=_parse_seconds(call.query.text("timeout") or "5m"),
     )
     name, present = get_release_name(secret), revisions[find_deployed_number(secret)]
+    rely_on(call, secret, secret.namespace, find_deployed_number(secret))
     change = Change(call, secret, secret.namespace, name, present, "delete", options, unwanted=list(revisions.values()))
     over = await _carry_out(call, change, detach=call.query.boolean("detach"))
     message = "Release uninstalled successfully" if over else "Release is being uninstalled: its hooks run"
@@ -393,6 +401,7 @@ async def test(call: Call) -> Response:
         raise InvalidRequest(f"{'names: ' if tests else ''}release {name!r} has {missing}")
     chosen = [hook.document for hook in tests.values() if body.names is None or hook.name in body.names]
     options = Options(hook_timeout_s=_parse_seconds(body.timeout))
+    rely_on(call, secret, secret.namespace, find_deployed_number(secret))
     change = Change(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
     over = await _carry_out(call, change, detach=body.detach)
     return _make_response(call, change, "Tests succeeded" if over else "Tests are running")

@@ -15,9 +15,9 @@ from api.formats.apply.deploying import DeployedObject, delete, deploy
 from api.formats.apply.stages import Stage
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose.stack_variables import list_secret_variables
-from api.formats.kubernetes.contents import list_existing_contents
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
+from api.formats.kubernetes.stored_contents import translate_with_stored
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
@@ -72,7 +72,9 @@ async def apply_manifests(call: Call) -> Response:
 
     def translate() -> Wanted:
         earlier = list_earlier_apps(state, namespace, flatten_lists(body.objects)) if owner is None else {}
-        return translate_manifests(body.objects, namespace, list_existing_contents(state, namespace), earlier)
+        return translate_with_stored(
+            call, namespace, lambda stored: translate_manifests(body.objects, namespace, stored, earlier)
+        )
 
     # In a thread, because large manifests take longer than the event loop may be held.
     wanted = await trio.to_thread.run_sync(translate)

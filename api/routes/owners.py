@@ -21,8 +21,7 @@ from consensus.apply.ownership import plan_leaving
 from consensus.commands import SetOwnership
 from consensus.log.features import OWNERS
 from consensus.model.namespace import short
-from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person
-from consensus.model.pipeline import AuthorRights
+from consensus.model.ownership import OWNED_TABLES, AuthorRights, DelegateKind, NodePower, Ownership, Person
 from consensus.outcomes import refuse_level
 from consensus.queries import owners
 from consensus.queries.delegates import Delegate, find_delegate, list_delegates

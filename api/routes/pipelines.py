@@ -55,8 +55,8 @@ from consensus.commands import (
 )
 from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES, OWNERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.ownership import Person
-from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec, is_ref
+from consensus.model.ownership import AuthorRights, Person
+from consensus.model.pipeline import Pipeline, PipelineSpec, is_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.ssh import is_ssh
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level

@@ -23,6 +23,7 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import data_body
 from api.specs.secret_values import has_value
+from api.specs.stored_inputs import find_rights_to_record
 from api.views.versions import SecretDetail, SecretItem, VersionItem, secret_detail, secret_item, version_items
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, short
@@ -66,6 +67,7 @@ class SecretChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     Attributes:
         value: the value of the next version.
+        approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
         encoding: `base64` for values that are not text.
     """
 
@@ -75,6 +77,7 @@ class SecretChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     labels: dict[str, str] | None = None
     host: Host | None = None
     username: Username | None = None
+    approve: Annotated[int, Meta(ge=1, le=2**31)] | None = None
 
 
 class DeployKeyBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -152,7 +155,7 @@ async def _store(call: Call, body: SecretBody) -> None:
         username=body.username,
     )
     sealed = await _sealed(call, value, body.namespace, body.name, 1)
-    await call.propose(CreateSecret(row=row, value=sealed))
+    await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_rights_to_record(call)))
 
 
 async def _sealed(call: Call, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
@@ -176,6 +179,8 @@ async def update(call: Call) -> Response:
         labels=body.labels,
         host=body.host,
         username=body.username,
+        author_rights=find_rights_to_record(call),
+        approve=body.approve,
     )
     version, message = row.version, "Secret updated successfully"
     if value is not None and has_value(call, row, value):

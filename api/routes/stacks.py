@@ -17,7 +17,7 @@ from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.checkpoints import has_broken, list_names, make_id, note_objects, plan_return
 from api.formats.apply.deploying import DeployedObject, carry_out, refuse_other_users
 from api.formats.apply.substitutions import name_references
-from api.formats.compose.deploying import StackAnswer, StackBody, deploy_project, list_present
+from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.compose.stack_variables import list_secret_variables
@@ -114,7 +114,9 @@ async def deploy_stack(call: Call) -> Response:
     """
     body = await call.decode_body(StackBody)
     name = parse_stack_name(call.path["stack_name"])
-    return Response(await deploy_project(call, name, body, list_secret_variables(call, name)))
+    variables = list_secret_variables(call, name)
+    await authorise_source(call, name, body, variables)
+    return Response(await deploy_project(call, name, body, variables))
 
 
 def parse_stack_name(text: str) -> str:

@@ -11,4 +11,5 @@ kept_images.py      when an update keeps the running digest although the tag may
 port_warnings.py    warnings about ports of the mode `host`
 secret_values.py    compares the sealed values of secrets with given ones
 side_by_side.py     asks about the images of a spec concurrently
+stored_inputs.py    keeps a request from lending its rights to what a less privileged user has stored
 """

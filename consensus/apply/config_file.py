@@ -21,7 +21,9 @@ def create(draft: Draft, command: CreateConfigFile) -> AnyOutcome:
             f"config file {row.name!r} already exists; PUT /config-files/{in_url(row.name)} gives it new contents"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
-    row = versions.with_version(draft, row, row.created_by, ConfigVersion, content=command.content)
+    row = versions.with_version(
+        draft, row, row.created_by, ConfigVersion, content=command.content, author_rights=command.author_rights
+    )
     draft.put(row)
     versions.emit(draft, EventType.CONFIG_FILE_CREATED, row)
     return Done()
@@ -31,10 +33,14 @@ def update(draft: Draft, command: UpdateConfigFile) -> AnyOutcome:
     row = draft.state.config_files.get(command.name)
     if row is None:
         return not_found("config file", command.name)
+    if refusal := versions.update_rights(draft, row, command):
+        return refusal
     changed = versions.changed(draft, row, command.by, description=command.description, labels=command.labels)
     newest = draft.state.config_versions[version_id(row.name, row.version)]
     if command.content not in (None, newest.content):
-        changed = versions.with_version(draft, changed, command.by, ConfigVersion, content=command.content)
+        changed = versions.with_version(
+            draft, changed, command.by, ConfigVersion, content=command.content, author_rights=command.author_rights
+        )
     if changed is not row:
         draft.put(changed)
         versions.emit(draft, EventType.CONFIG_FILE_UPDATED, changed)

@@ -26,7 +26,7 @@ from consensus.log.features import OWNERS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.ownership import Person
+from consensus.model.ownership import Person, find_least
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
@@ -44,8 +44,6 @@ DELIVERIES = 50
 
 
 _MOST_READ_PATHS = 200
-_RIGHTS = ("namespaces", "cluster", "nodes")
-"""From the least to the most."""
 
 
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
@@ -89,7 +87,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
 def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
     """Return the pipeline after an edit, which never raises its rights. `edited` has the rights of the editor."""
     state, editor = draft.state, edited.owner
-    rights = min(known.author_rights, edited.author_rights, key=_RIGHTS.index)
+    rights = find_least(known.author_rights, edited.author_rights)
     delegate = find_delegate(state, "pipeline", known.name)
     before = None if delegate is None else owners.find_ownership(state, delegate)
     if before is None:

@@ -9,6 +9,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.event import EventType
 from consensus.model.namespace import in_url
+from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SealedValue, Secret, SecretAccess, SecretVersion
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
 
@@ -20,16 +21,18 @@ def create(draft: Draft, command: CreateSecret) -> AnyOutcome:
             f"secret {row.name!r} already exists; PUT /security/secrets/{in_url(row.name)} gives it a new value"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
-    row = _with_value(draft, row, row.created_by, command.value)
+    row = _with_value(draft, row, row.created_by, command.value, command.author_rights)
     draft.put(row)
     versions.emit(draft, EventType.SECRET_CREATED, row)
     return Done()
 
 
-def _with_value(draft: Draft, row: Secret, by: str, value: SealedValue) -> Secret:
+def _with_value(draft: Draft, row: Secret, by: str, value: SealedValue, rights: AuthorRights | None) -> Secret:
     if value.data_key.id not in draft.state.data_keys:
         draft.put(value.data_key)
-    return versions.with_version(draft, row, by, SecretVersion, sealed=value.sealed, data_key=value.data_key.id)
+    return versions.with_version(
+        draft, row, by, SecretVersion, sealed=value.sealed, data_key=value.data_key.id, author_rights=rights
+    )
 
 
 def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
@@ -41,6 +44,8 @@ def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
             return invalid(f"{name}: only secrets of type registry have it, and {row.name!r} is of type {row.type}")
     if command.value is not None and command.version != row.version + 1:
         return conflict(f"secret {row.name!r} got another value meanwhile: try again")
+    if refusal := versions.update_rights(draft, row, command):
+        return refusal
     changed = versions.changed(
         draft,
         row,
@@ -51,7 +56,7 @@ def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
         username=command.username,
     )
     if command.value is not None:
-        changed = _with_value(draft, changed, command.by, command.value)
+        changed = _with_value(draft, changed, command.by, command.value, command.author_rights)
     if changed is not row:
         draft.put(changed)
         versions.emit(draft, EventType.SECRET_UPDATED, changed)

@@ -7,12 +7,15 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
+from consensus.commands import UpdateConfigFile, UpdateSecret
 from consensus.model.event import EventType
+from consensus.model.ownership import find_least
 from consensus.model.secret import SecretAccess
 from consensus.model.task import Task
-from consensus.model.versions import KEPT_VERSIONS, Versioned, version_id
-from consensus.outcomes import Refusal, conflict
+from consensus.model.versions import KEPT_VERSIONS, Versioned, find_object_key, version_id
+from consensus.outcomes import Refusal, conflict, invalid
 from consensus.queries import data_uses
+from consensus.queries.authors import find_author_rights, get_version
 from consensus.store.tables import TABLE_OF
 
 V = TypeVar("V", bound=Versioned)
@@ -43,6 +46,20 @@ def changed(draft: Draft, row: V, by: str, **fields: Any) -> V:
     """`row` with those of `fields` that are not None. If that changes nothing, `row` itself."""
     given = {name: value for name, value in fields.items() if value not in (None, getattr(row, name))}
     return replace(row, **given, updated_at_s=draft.time_s, updated_by=by) if given else row
+
+
+def update_rights(draft: Draft, row: Versioned, command: UpdateSecret | UpdateConfigFile) -> Refusal | None:
+    """Change the recorded rights of the versions that `row` had before the command."""
+    relabelled = row if command.labels is None else replace(row, labels=command.labels)
+    if command.approve is not None:
+        if command.approve not in row.versions:
+            return invalid(f"approve: expected one of the versions {row.versions}, got {command.approve}")
+        draft.put(replace(get_version(draft.state, row, command.approve), author_rights="nodes"))
+    elif command.author_rights and find_object_key(relabelled) != find_object_key(row):
+        # Labels decide as which key of which object manifests read the value.
+        rights = find_least(command.author_rights, find_author_rights(draft.state, row))
+        draft.put(replace(get_version(draft.state, row), author_rights=rights))
+    return None
 
 
 def in_use(draft: Draft, row: Versioned, noun: str) -> Refusal | None:

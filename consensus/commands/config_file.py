@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.config_file import ConfigFile
+from consensus.model.ownership import AuthorRights
 
 
 class CreateConfigFile(Command, frozen=True):
@@ -11,16 +12,22 @@ class CreateConfigFile(Command, frozen=True):
 
     row: ConfigFile
     content: bytes
+    author_rights: AuthorRights | None = None
 
 
 class UpdateConfigFile(Command, frozen=True):
-    """Changes the fields that are set. `content` becomes the next version, unless it is that of the newest."""
+    """Changes the fields that are set. `content` becomes the next version, unless it is that of the newest.
+
+    `approve`: a stored version that an admin vouches for.
+    """
 
     name: str
     by: str
     content: bytes | None = None
     description: str | None = None
     labels: dict[str, str] | None = None
+    author_rights: AuthorRights | None = None
+    approve: int | None = None
 
 
 class DeleteConfigFile(Command, frozen=True):

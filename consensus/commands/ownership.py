@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.ownership import Ownership
-from consensus.model.pipeline import AuthorRights
+from consensus.model.ownership import AuthorRights, Ownership
 
 
 class SetOwnership(Command, frozen=True):

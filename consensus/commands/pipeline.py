@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command, CreateRow
-from consensus.model.ownership import Person
-from consensus.model.pipeline import AuthorRights, Pipeline, PipelineSpec
+from consensus.model.ownership import AuthorRights, Person
+from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, PipelineRunStatus
 from consensus.model.ssh import PinnedHostKey
 

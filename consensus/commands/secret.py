@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
+from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SealedValue, Secret
 
 
@@ -11,11 +12,12 @@ class CreateSecret(Command, frozen=True):
 
     row: Secret
     value: SealedValue
+    author_rights: AuthorRights | None = None
 
 
 class UpdateSecret(Command, frozen=True):
     """Changes the fields that are set. `value` becomes version `version`, and is refused if that is not the next one:
-    it is sealed for this number."""
+    it is sealed for this number. `approve`: a stored version that an admin vouches for."""
 
     name: str
     by: str
@@ -25,6 +27,8 @@ class UpdateSecret(Command, frozen=True):
     labels: dict[str, str] | None = None
     host: str | None = None
     username: str | None = None
+    author_rights: AuthorRights | None = None
+    approve: int | None = None
 
 
 class DeleteSecret(Command, frozen=True):

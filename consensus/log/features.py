@@ -297,6 +297,8 @@ ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
 CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
+INPUT_AUTHORS = 6
+"""From this level on, the state has the rights of who wrote a secret or config file, and who chose a destination."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -460,6 +462,12 @@ _REPLICA = (
     "sidecars",
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
+    (CreateSecret, "author_rights"): INPUT_AUTHORS,
+    (UpdateSecret, "author_rights"): INPUT_AUTHORS,
+    (CreateConfigFile, "author_rights"): INPUT_AUTHORS,
+    (UpdateConfigFile, "author_rights"): INPUT_AUTHORS,
+    (UpdateSecret, "approve"): INPUT_AUTHORS,
+    (UpdateConfigFile, "approve"): INPUT_AUTHORS,
     (AppSpec, "autoscale"): 2,
     (AppSpec, "stable_names"): 3,
     (AppSpec, "aliases"): 3,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from consensus.model.ownership import AuthorRights
 from consensus.model.versions import Versioned
 
 
@@ -11,11 +12,12 @@ class ConfigFile(Versioned, frozen=True, kw_only=True, omit_defaults=True):
     """A config file without its contents."""
 
 
-class ConfigVersion(Struct, frozen=True, kw_only=True):
-    """A version of a config file. `id`: see `version_id`."""
+class ConfigVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A version of a config file. `id` and `author_rights`: see `SecretVersion`."""
 
     id: str
     number: int
     created_at_s: float
     created_by: str
     content: bytes
+    author_rights: AuthorRights | None = None

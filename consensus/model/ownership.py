@@ -17,6 +17,12 @@ OWNED_TABLES: Mapping[DelegateKind, str] = {
     "export": "settings",
 }
 """The tables that hold the objects of each kind."""
+AuthorRights = Literal["nodes", "cluster", "namespaces"]
+"""What the author of something stored may change: also nodes, apps of all namespaces, or only those of some."""
+
+
+def find_least(*rights: AuthorRights) -> AuthorRights:
+    return min(rights, key=("namespaces", "cluster", "nodes").index)
 
 
 class Person(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Annotated, Literal
+from typing import Annotated
 
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from consensus.model.app_spec import MAX_REPLICAS
 from consensus.model.commit_status import CommitStatus
 from consensus.model.container import image_problems
 from consensus.model.namespace import DEFAULT, Name, short
-from consensus.model.ownership import Person
+from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import DeployedCommit, PipelineStack, escape_path
@@ -34,8 +34,6 @@ from consensus.model.urls import url_problems
 LEAST_POLL_S = 10.0
 Path = Annotated[str, Meta(min_length=1, max_length=1024)]
 Url = Annotated[str, Meta(min_length=1, max_length=2048)]
-AuthorRights = Literal["nodes", "cluster", "namespaces"]
-"""What the author of a pipeline may change: also nodes, apps of all namespaces, or only those of some."""
 
 
 class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -10,7 +10,11 @@ from typing import Literal
 
 from msgspec import Struct
 
+from consensus.model.ownership import AuthorRights
 from consensus.model.versions import Versioned
+
+RELEASE_PREFIX = "helm-release."
+"""Begins the names of the secrets that hold Helm releases."""
 
 
 class SecretUnavailable(Exception):
@@ -49,12 +53,13 @@ class SealedValue(Struct, frozen=True, kw_only=True):
     data_key: DataKey
 
 
-class SecretVersion(Struct, frozen=True, kw_only=True):
+class SecretVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A version of a secret.
 
     Attributes:
         id: see `version_id`.
         data_key: the id of the key that opens `sealed`.
+        author_rights: those of the request that wrote or approved it; None before feature level 6.
     """
 
     id: str
@@ -63,6 +68,7 @@ class SecretVersion(Struct, frozen=True, kw_only=True):
     created_by: str
     sealed: bytes
     data_key: str
+    author_rights: AuthorRights | None = None
 
 
 class SecretAccess(Struct, frozen=True, kw_only=True):

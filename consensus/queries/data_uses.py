@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.domain_settings import DomainSettings
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.observability_settings import LoggingSettings, TracingSettings
@@ -121,6 +122,25 @@ def list_further_users(state: State, secret: str) -> list[str]:
 
 def map_cluster_users(state: State, secret: str) -> dict[str, str]:
     """Return the objects of the whole cluster that use a secret, each with the resource of its permissions."""
+    references = _list_cluster_references(state)
+    return {user: resource for user, resource, name in references if name and resolve_secret(state, name) == secret}
+
+
+def list_cluster_readers(state: State, table: str, namespace: str, name: str) -> list[tuple[str, str]]:
+    """Return what `map_cluster_users` does, also for missing rows, and with the readers that allow a deletion."""
+    domains = section_of(state.settings, DomainSettings)
+    fields = ("acme_secret", "dns_secret", "dns_provider_secret") if table == "secrets" else ("acme_ca",)
+    references = [(f"the setting domains.{field}", "cluster", getattr(domains, field)) for field in fields]
+    if table == "secrets":
+        references += _list_cluster_references(state)
+        references += [
+            (f"catalogue source {key}", "cluster", row.repository_secret) for key, row in state.catalog_sources.items()
+        ]
+    names = (f"{namespace}/{name}", *([name] if namespace == DEFAULT else []))
+    return [(user, resource) for user, resource, reference in references if reference in names]
+
+
+def _list_cluster_references(state: State) -> list[tuple[str, str, str]]:
     references = [
         *((f"alert receiver {name}", "alert-receivers", row.secret) for name, row in state.alert_receivers.items()),
         *((f"cloud provider {name}", "cloud-providers", row.secret) for name, row in state.cloud_providers.items()),
@@ -129,8 +149,7 @@ def map_cluster_users(state: State, secret: str) -> dict[str, str]:
         ("the export of logs", "cluster", section_of(state.settings, LoggingSettings).secret),
     ]
     # By name within each kind, as the refusals in the log have them.
-    ordered = [*sorted(references[:-2]), *references[-2:]]
-    return {user: resource for user, resource, name in ordered if name and resolve_secret(state, name) == secret}
+    return [*sorted(references[:-2]), *references[-2:]]
 
 
 def resolve_secret(state: State, reference: str) -> str | None:

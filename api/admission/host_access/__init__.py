@@ -8,7 +8,8 @@ fields.py     the decision for each field, and the search for restricted values 
 values.py     the allowed values of restricted fields
 programs.py   who may change or enter containers that have power over their node
 indirect.py   commands that reach containers by mounted files and by the checks of services
-delegates.py  who may change the inputs of pipelines with power, and the secrets of the cluster's own objects
+delegates.py  who may change the inputs of pipelines with power
+data.py       who may write a secret or config file that something more privileged reads
 dumps.py      who may use backup schedules that run commands in an app
 quota.py      the room for the volumes that replicas will get
 """

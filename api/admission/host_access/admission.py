@@ -8,7 +8,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission.host_access.delegates import authorise_guarded, authorise_secret_of_others
+from api.admission.host_access import data
+from api.admission.host_access.delegates import authorise_guarded, authorise_image
 from api.admission.host_access.dumps import authorise_schedule
 from api.admission.host_access.fields import Finding, find_restricted
 from api.admission.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
@@ -21,10 +22,13 @@ from api.admission.host_access.programs import (
 )
 from api.admission.host_access.quota import refuse_replica_volumes
 from api.admission.host_access.values import Scene
-from api.http.errors import Conflict, PermissionDenied
+from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from consensus import commands
+from consensus.apply import naming
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
 from consensus.log.features import OWNERS
-from consensus.model.deployment import Change, DeploymentStatus
+from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.host_access import host_access
 from consensus.model.image import image_fields
 from consensus.model.namespace import short
@@ -33,7 +37,8 @@ from consensus.model.service import ServiceChange
 from consensus.model.strategy import Strategy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import data_uses
+from consensus.outcomes import Refusal
+from consensus.queries.delegates import has_power
 from consensus.queries.domains import get_domain_ports, has_domains
 from consensus.queries.endings import count_replicas_at_start, is_stopped
 from consensus.queries.namespaces import list_touched, map_namespaces
@@ -54,8 +59,20 @@ def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
         return
     check = CHECKS.get(type(command))
     # The cluster refuses commands for other namespaces, and a refusal here would tell what is in them.
-    if check is not None and (author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command)))):
+    if check is not None and _is_within_reach(state, author, command):
         check(state, author, command)
+
+
+def _is_within_reach(state: State, author: Author, command: commands.AnyCommand) -> bool:
+    if author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command))):
+        return True
+    # A bare name is also the key of a row in `default`, so decide as the cluster will: after resolving the names.
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("admission", 1))
+    draft.reach = author.reach.namespaces
+    named = naming.resolved(draft, command)
+    if isinstance(named, Refusal):
+        raise translate_refusal(named)
+    return all(map(author.reach.holds, list_touched(state, named)))
 
 
 def authorise_values(
@@ -176,6 +193,21 @@ def _execute(state: State, author: Author, command: commands.ExecuteDeployment) 
     deployment = state.deployments.get(command.deployment_id)
     if deployment is not None and deployment.status is DeploymentStatus.PENDING:
         _change_app(state, author, deployment.app, deployment.change, deployment.strategy)
+        _refuse_gained_power(state, deployment)
+
+
+def _refuse_gained_power(state: State, deployment: Deployment) -> None:
+    """Deployments do not record their authors, so an admin's own are refused, too."""
+    app = state.apps.get(deployment.app)
+    if app is None or not has_power(state, app.spec):
+        return
+    earlier = [entry.revision for entry in app.history if entry.created_at_s <= deployment.created_at_s]
+    then = state.specs.get((app.name, max(earlier, default=0)))
+    if then is None or not has_power(state, then):
+        raise Conflict(
+            f"{short(app.name)!r} may have had no access to its node when this deployment was created, so other users"
+            " may have written it: create it again if you trust it"
+        )
 
 
 def _roll_back(state: State, author: Author, command: commands.RollbackDeployment) -> None:
@@ -189,30 +221,9 @@ def _roll_back(state: State, author: Author, command: commands.RollbackDeploymen
         refuse_inherited_commands(state, author, earlier, app.spec)
 
 
-def _update_secret(state: State, author: Author, command: commands.UpdateSecret) -> None:
-    if command.value is not None:
-        _authorise_data(state, author, "secrets", command.name, "value")
-        authorise_secret_of_others(state, author, command.name)
-
-
-def _update_config_file(state: State, author: Author, command: commands.UpdateConfigFile) -> None:
-    if command.content is not None:
-        _authorise_data(state, author, "config_files", command.name, "content")
-
-
-def _authorise_data(state: State, author: Author, table: str, key: str, field: str) -> None:
-    """Check a change of a secret or config file.
-
-    A mounted file or variable can be a script, or name a library to load.
-    """
-    if author.may_change_nodes and author.reach.everywhere:
-        return
-    for name in data_uses.list_users(state, table, key):
-        row = state.apps.get(name) or state.jobs.get(name)
-        mounts = () if row is None else data_uses.list_data_mounts(row.spec, table)
-        if row is not None and any(mount.name == key and mount.version is None for mount in mounts):
-            authorise_control(state, author, row.spec, field)
-            authorise_indirect_change(state, author, row.spec, field)
+def _remove_image(state: State, author: Author, command: commands.RemoveImageName) -> None:
+    """Without the cluster's image, its name means one in a public registry."""
+    authorise_image(state, author, command.namespace, command.image)
 
 
 def _create_pipeline(state: State, author: Author, command: commands.CreatePipeline) -> None:
@@ -320,8 +331,13 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.BeginMajorUpgrade: _upgrade_database,
     commands.ExecuteDeployment: _execute,
     commands.RollbackDeployment: _roll_back,
-    commands.UpdateSecret: _update_secret,
-    commands.UpdateConfigFile: _update_config_file,
+    commands.CreateSecret: data.check_creation,
+    commands.UpdateSecret: data.check_secret_update,
+    commands.DeleteSecret: data.check_deletion,
+    commands.CreateConfigFile: data.check_creation,
+    commands.UpdateConfigFile: data.check_config_file_update,
+    commands.DeleteConfigFile: data.check_deletion,
+    commands.RemoveImageName: _remove_image,
     commands.CreatePipeline: _create_pipeline,
     commands.UpdatePipeline: _update_pipeline,
     commands.SetPipelineHook: _set_pipeline_hook,

@@ -22,10 +22,11 @@ from consensus.model.engine_support import PROCESS, process_lacks
 from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
 from consensus.model.namespace import in_command, short
 from consensus.model.node import Node, NodeStatus
+from consensus.model.ownership import AuthorRights
 from consensus.model.strategy import Strategy
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.rights.access import CHANGE_NODES
+from consensus.rights.access import CHANGE_NODES, SEE_ENV
 from consensus.rights.reach import EVERYWHERE, Reach
 from consensus.store.state import State
 
@@ -34,20 +35,40 @@ _SHOWN = 5
 
 
 class Author(Struct, frozen=True):
-    """The user of a request. `reach`: the namespaces in which they may perform its operation."""
+    """The user of a request.
+
+    Attributes:
+        reach: the namespaces in which they may perform its operation.
+        writes_record: whether the operation is a `RecordWrite`, whose value the server has composed.
+    """
 
     identity: Identity
     reach: Reach
+    writes_record: bool = False
 
     @property
     def may_change_nodes(self) -> bool:
         run = self.identity.run
-        return not self.identity.reach(CHANGE_NODES).nowhere if run is None else run.node_power
+        if run is not None:
+            return run.node_power and not self.identity.input_limits
+        return not self.identity.reach(CHANGE_NODES).nowhere
+
+    @property
+    def rights(self) -> AuthorRights:
+        if self.may_change_nodes:
+            return "nodes"
+        return "cluster" if self.identity.without_run.reach(SEE_ENV).everywhere else "namespaces"
 
     @property
     def lacked_permission(self) -> str:
         """The permission for power over nodes, and how to get it, for refusals."""
         run = self.identity.run
+        if limits := self.identity.input_limits:
+            return (
+                f"{CHANGE_NODES.permission}, but the request reuses stored input that"
+                f" {listed(each.author for each in limits)} wrote without it; an admin can review that, and approve it"
+                f" with `{' && '.join(each.approval for each in limits)}`"
+            )
         if run is None or not run.may_be_granted:
             return PERMISSION
         command = f"hivemind owner set pipeline {in_command(run.pipeline, run.namespace)} --node-power"

@@ -22,6 +22,7 @@ from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.previews import adapt_to_preview
+from api.formats.apply.secret_rows import find_secret
 from api.formats.apply.stages import Stage, hold_back
 from api.formats.apply.substitutions import Variables, conceal
 from api.formats.apply.takeovers import note_takeovers
@@ -35,6 +36,7 @@ from api.specs.anonymous_data import warn_of_loss
 from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
 from api.specs.port_warnings import warn_of_host_mode
 from api.specs.secret_values import has_value
+from api.specs.stored_inputs import rely_on
 from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
 from consensus.commands import SetStackCheckpoint
@@ -50,6 +52,7 @@ from consensus.log.features import (
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
+from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.unresolved_references import describe
@@ -216,12 +219,15 @@ async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variab
     """Return `wanted` without the values of secret variables, or with a note on why it keeps them."""
     if not variables:
         return wanted
+    found = await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted)))
+    if found:
+        rely_on(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
     needs = [Need(Access.OPERATE, "secrets:create"), Need(Access.OPERATE, "secrets:update"), get_read_need("secrets")]
     lacked = [need.permission for need in needs if not call.identity.reach(need).holds(namespace)]
     if not lacked and call.state.feature_level >= SECRET_REFERENCES:
         return await trio.to_thread.run_sync(conceal, wanted, variables)
     why = f"without the permission {lacked[0]}" if lacked else "until all nodes are upgraded"
-    if found := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
+    if found:
         error = PermissionDenied if lacked else Conflict
         raise error(f"{describe(found)}: the files refer to secret variables, which cannot be filled in {why}")
     return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))

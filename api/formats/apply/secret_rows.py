@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.dispatch.batch import Operation
+from api.dispatch.batch import Operation, RecordWrite
 from consensus.model.secret import Secret
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
@@ -18,5 +18,5 @@ def find_secret(state: State, namespace: str, name: str) -> Secret | None:
 def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
     """Return the operation that creates the secret, or changes it if there is one."""
     if before is None:
-        return Operation("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
-    return Operation("PUT", f"/security/secrets/{name}?namespace={namespace}", content)
+        return RecordWrite("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
+    return RecordWrite("PUT", f"/security/secrets/{name}?namespace={namespace}", content)

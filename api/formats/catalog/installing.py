@@ -12,7 +12,9 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from api.admission.host_access.data import STACK_RECORDS
 from api.dispatch.call import Call
+from api.formats.apply.secret_rows import find_secret
 from api.formats.apply.wanted import Wanted
 from api.formats.catalog.adapting import adapt
 from api.formats.catalog.backups import plan_backups
@@ -45,6 +47,7 @@ from api.formats.compose.stored_variables import load_variables, plan_variables
 from api.formats.helm.releases import SEE_VALUES
 from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
 from api.specs.side_by_side import run_for_each
+from api.specs.stored_inputs import rely_on
 from api.views.stack import apps_by_stack, list_stack_names
 from consensus.log.features import CATALOG
 from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
@@ -96,7 +99,10 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     if call.state.feature_level < CATALOG:
         raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
     template, stack, record = await _choose(call, body)
+    # A new check follows each wait, because another user may write between two reads.
+    _rely_on_records(call, stack)
     own = await _load_own_files(call, stack, record)
+    _rely_on_records(call, stack)
     record = record or Record(template=template.item.id)
     domain = record.domain if body.domain is None else _check_domain(body.domain)
     stored, state = load_variables(call, stack), call.state
@@ -250,6 +256,11 @@ async def _load_own_files(call: Call, stack: str, record: Record | None) -> Comp
     if own is None and stack in apps_by_stack(call.state):
         raise Conflict(f"name: the last deploy of stack {stack!r} came without its files, so its changes would be lost")
     return own
+
+
+def _rely_on_records(call: Call, stack: str) -> None:
+    for name in STACK_RECORDS:
+        rely_on(call, find_secret(call.state, stack, name), stack)
 
 
 def _has_content(state: State, stack: str) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
+import structlog
 import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -23,10 +24,11 @@ from api.formats.compose.model import ComposeProject
 from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
+from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import plan_storage
 from api.formats.compose.strangers import spare_strangers
 from api.formats.compose.volume_names import apply_volume_names
-from api.http.errors import Conflict, InvalidRequest, translate
+from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
 from api.views.stack import (
     FOLDER_LABEL,
     LABEL,
@@ -34,8 +36,11 @@ from api.views.stack import (
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
 from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+
+log = structlog.get_logger()
 
 
 class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -159,3 +164,26 @@ def list_present(state: State, stack: str) -> dict[str, set[str]]:
         "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
         "images": {row.name for row in images if row.digest},
     }
+
+
+async def authorise_source(call: Call, name: str, body: StackBody, secret_variables: Variables) -> None:
+    """Raise PermissionDenied if `source` describes another project than `compose`, which the user may not deploy.
+
+    Whoever changes the stack next begins with these files.
+    """
+    if body.source is None or call.author.may_change_nodes:
+        return
+    call.identity.authorise_in(SEE_ENV, name)
+    trial = call.follow_up()
+    trial.warnings, trial.image_warnings = [], []
+    try:
+        read = await trio.to_thread.run_sync(read_project, name, body.source, list_present(call.state, name))
+        if read.compose != body.compose:
+            await deploy_project(
+                trial, name, StackBody(compose=read.compose, prune=False, dry_run=True), secret_variables
+            )
+    except* PermissionDenied as errors:
+        raise PermissionDenied(f"source: {translate(errors).message}") from None
+    except* ApiError as errors:
+        # Files may need their client's folder. The server then cannot deploy them for anybody else either.
+        log.debug("the source of a stack cannot be rehearsed", stack=name, code=translate(errors).code)

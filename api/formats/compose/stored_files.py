@@ -10,7 +10,7 @@ import trio
 import zstandard
 from msgspec.structs import replace
 
-from api.dispatch.batch import Operation
+from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.http.errors import Unavailable
@@ -18,8 +18,10 @@ from api.specs.secret_values import has_value
 from api.views.stack import LABEL, find_files_secret
 from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.namespace import short
+from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
+from consensus.queries.authors import find_author_rights
 from consensus.rights.access import Access, Need
 from consensus.store.tables import list_labelled
 
@@ -56,11 +58,16 @@ def _list_created_volumes(call: Call, stack: str) -> list[str]:
 
 
 async def plan_storage(
-    call: Call, stack: str, files: ComposeFiles | None, *, external: Collection[str] = ()
+    call: Call,
+    stack: str,
+    files: ComposeFiles | None,
+    *,
+    external: Collection[str] = (),
+    rights: AuthorRights | None = None,
 ) -> tuple[Mapping[str, Operation], list[str]]:
     """Return the operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
 
-    `external`: the names of the volumes that the files declare external.
+    `external`: the names of the volumes that the files declare external. `rights`: see `RecordWrite`.
     """
     given_up = " ".join(short(key) for key in _list_created_volumes(call, stack) if short(key) in external)
     before, path = find_files_secret(call.state, stack), f"/security/secrets/{NAME}?namespace={stack}"
@@ -77,11 +84,11 @@ async def plan_storage(
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
     if before is None:
         new = {"name": NAME, "namespace": stack, "description": "The stack's compose file"}
-        verb, operation = "create", Operation("POST", "/security/secrets/create", content | new)
+        verb, operation = "create", RecordWrite("POST", "/security/secrets/create", content | new, rights)
     elif data:
-        verb, operation = "update", Operation("PUT", path, content)
+        verb, operation = "update", RecordWrite("PUT", path, content, rights)
     else:
-        verb, operation = "delete", Operation("DELETE", path)
+        verb, operation = "delete", RecordWrite("DELETE", path)
     needed = bool(data) if before is None else labels != before.labels or not has_value(call, before, data)
     if needed and not call.identity.reach(need := Need(Access.OPERATE, f"secrets:{verb}")).holds(stack):
         problem, needed = f"you lack the permission {need.permission}", False
@@ -100,7 +107,8 @@ async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[st
     if row is None or version not in row.versions:
         return {}
     files = await load_files(call, stack, version)
-    return (await plan_storage(call, stack, files, external=row.labels.get(_EXTERNAL, "").split()))[0]
+    external, rights = row.labels.get(_EXTERNAL, "").split(), find_author_rights(call.state, row, version)
+    return (await plan_storage(call, stack, files, external=external, rights=rights))[0]
 
 
 def _pack(files: ComposeFiles) -> bytes:

@@ -38,8 +38,9 @@ from api.formats.helm.releases import (
 )
 from api.formats.helm.secrets import plan_deletion
 from api.formats.helm.waiting import HookFailed, wait_for_hook, wait_until_ready
-from api.formats.kubernetes.contents import list_existing_contents
+from api.formats.kubernetes.contents import Contents, list_existing_contents
 from api.formats.kubernetes.manifests import Document, read_metadata, translate_manifests
+from api.formats.kubernetes.stored_contents import translate_with_stored
 from api.http.errors import (
     ApiError,
     Conflict,
@@ -192,7 +193,7 @@ class Change:
         return ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
 
     async def _rehearse_hooks(self, group: Sequence[Hook]) -> Deployed:
-        hooks = self._translate([hook.document for hook in group]).add_labels({HOOK: self._event})
+        hooks = self._translate_to_deploy([hook.document for hook in group]).add_labels({HOOK: self._event})
         hooks = replace(hooks, repeated=frozenset(hooks.jobs))
         return await self._deploy(self._call, hooks, dry_run=True, follows_hooks=True)
 
@@ -247,7 +248,7 @@ class Change:
         """
         done: list[Hook] = []
         for group in groups:
-            wanted = self._translate([hook.document for hook in group])
+            wanted = self._translate_to_deploy([hook.document for hook in group])
             wanted = replace(wanted.add_labels({HOOK: self._event}), repeated=frozenset(wanted.jobs))
             names = ", ".join(hook.name for hook in group)
             progress = self._make_pending_progress(f"hook {names}")
@@ -419,8 +420,12 @@ class Change:
         """Return what stays when the release is deleted."""
         return self._translate(list_objects_to_keep(self._unwanted))
 
-    def _translate(self, documents: Iterable[Document]) -> Wanted:
-        existing = list_existing_contents(self._call.state, self.namespace)
+    def _translate_to_deploy(self, documents: Sequence[Document]) -> Wanted:
+        return translate_with_stored(self._call, self.namespace, partial(self._translate, documents))
+
+    def _translate(self, documents: Iterable[Document], existing: Contents | None = None) -> Wanted:
+        if existing is None:
+            existing = list_existing_contents(self._call.state, self.namespace)
         wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
         # Also in a rollback by hand, or the apps would leave their stack.
         if self.name == self.namespace and find_stack_pipeline(self._call.state, self.name) is not None:
@@ -436,7 +441,9 @@ class Change:
         kept = self._translate(self.revision.kept)
         kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
         spared = frozenset((kind, name) for kind, names in kinds.items() for name in names)
-        return replace(self._translate([each for each in self.revision.objects if not is_hook(each)]), spared=spared)
+        return replace(
+            self._translate_to_deploy([each for each in self.revision.objects if not is_hook(each)]), spared=spared
+        )
 
     def _select_own_part(self, wanted: Wanted) -> Wanted:
         """Return the objects of `wanted` that the release created."""

@@ -17,6 +17,7 @@ from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.apply.wanted import OWNER, Wanted
 from api.formats.helm.releases import SEE_VALUES, Revision, get_release_name
 from api.formats.kubernetes.manifests import Document, read_metadata
+from api.specs.stored_inputs import rely_on
 from consensus.model.secret import Secret
 from consensus.model.versions import OBJECT, Versioned, find_object_key
 from consensus.queries.namespaces import map_namespaces
@@ -102,6 +103,7 @@ def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict
         return []
     found: dict[str, dict[str, str]] = {}
     for secret in list_labelled(call.state, "secrets", namespace, _RELEASE, release):
+        rely_on(call, secret, namespace)
         value = call.deps.secret_values.open(call.state, secret.name, secret.version)
         owner, key = find_object_key(secret)
         found.setdefault(owner, {})[key] = base64.b64encode(value).decode()

@@ -18,14 +18,13 @@ from api.http.errors import NotFound
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import is_count
-from consensus.model.secret import Secret
+from consensus.model.secret import RELEASE_PREFIX, Secret
 from consensus.model.versions import HELM_KIND
 from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
 SEE_VALUES = Need(Access.OPERATE, "secrets:read")
 """To see the values and objects of a release."""
-_PREFIX = "helm-release."
 
 
 class Revision(Struct, frozen=True, kw_only=True):
@@ -140,7 +139,7 @@ def _list_successful(secret: Secret) -> Iterator[int]:
 
 
 def find_release_secret(state: State, namespace: str, release: str) -> Secret | None:
-    return find_secret(state, namespace, _PREFIX + release)
+    return find_secret(state, namespace, RELEASE_PREFIX + release)
 
 
 def list_release_secrets(state: State) -> Iterator[Secret]:
@@ -149,7 +148,7 @@ def list_release_secrets(state: State) -> Iterator[Secret]:
 
 
 def get_release_name(secret: Secret) -> str:
-    return short(secret.name).removeprefix(_PREFIX)
+    return short(secret.name).removeprefix(RELEASE_PREFIX)
 
 
 def load_revision(call: Call, secret: Secret, number: int) -> Revision:
@@ -175,4 +174,4 @@ def plan_storage(
     if is_new:
         value = base64.b64encode(zstandard.compress(msgspec.msgpack.encode(revision))).decode()
         content |= {"value": value, "encoding": "base64"}
-    return plan_write(before, namespace, _PREFIX + release, content)
+    return plan_write(before, namespace, RELEASE_PREFIX + release, content)

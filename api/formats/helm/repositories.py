@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
@@ -52,7 +53,8 @@ def load_repository(call: Call, name: str) -> ChartRepository:
         raise InvalidRequest(f"chart: there is no repository {name!r}; add it with `hivemind helm repo add {name} URL`")
     value = call.deps.secret_values.open(call.state, secret.name, secret.version)
     try:
-        return msgspec.json.decode(value, type=ChartRepository)
+        # The name in the value could pass one repository off as another.
+        return replace(msgspec.json.decode(value, type=ChartRepository), name=name)
     except msgspec.DecodeError:
         raise InvalidRequest(
             f"chart: secret {short(secret.name)!r} is not a repository's: delete it, and add the repository again"

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from api.dispatch.call import Call, refuse_problems
 from api.formats.helm.charts.model import ChartError, ChartRepository, ChartRequest, RenderedChart
 from api.formats.helm.charts.service import HelmCharts
-from api.formats.helm.repositories import load_repositories, load_repository
+from api.formats.helm.repositories import find_repository_secret, load_repositories, load_repository
 from api.http.errors import InvalidRequest
+from api.specs.stored_inputs import rely_on
 from consensus.model.urls import url_problems, without_login
 
 T = TypeVar("T")
@@ -61,6 +62,8 @@ async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> byte
     if source.archive is not None:
         return source.archive
     repository, chart = _locate_chart(call, source)
+    if source.repo is None and "://" not in source.chart:
+        rely_on(call, find_repository_secret(call.state, source.chart.partition("/")[0]), namespace)
     repository = replace(repository, namespace=namespace)
     return await attempt(
         call.services.get_shared(HelmCharts).fetch(repository, chart, source.version, devel=source.devel)
@@ -114,6 +117,7 @@ async def render_chart(
         def repository_at(place: str) -> ChartRepository | None:
             if place.startswith(("@", "alias:")):
                 name = place.removeprefix("@").removeprefix("alias:")
+                rely_on(call, find_repository_secret(call.state, name), namespace)
                 return next((each for each in added if each.name == name), None)
             url = place.rstrip("/")
             found = next((each for each in added if each.url == url), None)

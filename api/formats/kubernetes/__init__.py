@@ -13,4 +13,5 @@ other_fields.py  notes on the other ones
 storage.py       PersistentVolumes, their claims, and NFS shares
 storage_classes.py  storage classes, which give claims copies on other nodes
 quantities.py    ``100m`` and ``128Mi``
+stored_contents.py  manifests that read ConfigMaps and Secrets which other users have written
 """

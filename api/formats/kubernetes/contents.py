@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Literal
 
 from msgspec import Struct
@@ -12,7 +12,7 @@ from api.formats.apply.wanted import ComposeContent
 from api.formats.kubernetes.objects import Keys
 from api.views.on_demand import OnDemand
 from consensus.model.namespace import name_from, short
-from consensus.model.versions import KEY, OBJECT, find_object_key, version_id, written
+from consensus.model.versions import KEY, OBJECT, Versioned, find_object_key, version_id, written
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -56,14 +56,18 @@ def _make_content(owner: str, key: str, value: bytes) -> Content:
     return Content(name, content, text if encoding == "text" else None, is_unset=not value)
 
 
-def list_existing_contents(state: State, namespace: str) -> Contents:
+def list_existing_contents(
+    state: State, namespace: str, keep: Callable[[Versioned], bool] = lambda _: True
+) -> Contents:
     """Return the secrets and config files of `namespace`, as manifests see them: ``db.password`` is a key of Secret
-    `db`."""
+    `db`. `keep` is asked about each row that is looked up."""
 
     def find(named: tuple[Kind, str]) -> dict[str, Content] | None:
         table, found = _TABLES[named[0]], {}
         for row_key in state.find(lookups.BY_KUBERNETES_OBJECT[table], (namespace, named[1])):
             row = getattr(state, table)[row_key]
+            if not keep(row):
+                continue
             version = state.config_versions.get(version_id(row_key, row.version)) if table == "config_files" else None
             text = None if version is None else version.content.decode(errors="replace")
             found[find_object_key(row)[1]] = Content(short(row.name), ComposeContent(), text)

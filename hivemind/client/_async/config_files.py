@@ -57,6 +57,7 @@ class AsyncConfigFileMethods(AsyncOperations):
         description: str | None = None,
         labels: Mapping[str, str] | None = None,
         allow_empty: bool | None = None,
+        approve: int | None = None,
     ) -> models.NewestVersion:
         """Give a config file new contents, which become its next version, or another description.
 
@@ -70,6 +71,7 @@ class AsyncConfigFileMethods(AsyncOperations):
                 "description": description,
                 "labels": labels,
                 "allow_empty": allow_empty,
+                "approve": approve,
             }
         )
         return typed(await self.put(f"/config-files/{path_part(name)}", body), models.NewestVersion)

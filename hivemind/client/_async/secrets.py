@@ -67,6 +67,7 @@ class AsyncSecretMethods(AsyncOperations):
         labels: Mapping[str, str] | None = None,
         host: str | None = None,
         username: str | None = None,
+        approve: int | None = None,
     ) -> models.NewestVersion:
         """Give a secret a new value, which becomes its next version, or another description.
 
@@ -81,6 +82,7 @@ class AsyncSecretMethods(AsyncOperations):
                 "labels": labels,
                 "host": host,
                 "username": username,
+                "approve": approve,
             }
         )
         return typed(await self.put(f"/security/secrets/{path_part(name)}", body), models.NewestVersion)

@@ -67,6 +67,7 @@ class SyncSecretMethods(SyncOperations):
         labels: Mapping[str, str] | None = None,
         host: str | None = None,
         username: str | None = None,
+        approve: int | None = None,
     ) -> models.NewestVersion:
         """Give a secret a new value, which becomes its next version, or another description.
 
@@ -81,6 +82,7 @@ class SyncSecretMethods(SyncOperations):
                 "labels": labels,
                 "host": host,
                 "username": username,
+                "approve": approve,
             }
         )
         return typed(self.put(f"/security/secrets/{path_part(name)}", body), models.NewestVersion)

@@ -80,15 +80,21 @@ def create(
 @click.argument("file", type=DATA_FILE, required=False)
 @_description
 @_label
+@click.option(
+    "--approve",
+    type=click.IntRange(min=1),
+    metavar="VERSION",
+    help="Let deploys with power over nodes reuse this version, whoever wrote it.",
+)
 @pass_session
-def update(session: Session, name: str, file: Path | None, **options: Any) -> None:
+def update(session: Session, name: str, file: Path | None, approve: int | None, **options: Any) -> None:
     """Replace the contents of a config file by those of FILE (`-`: standard input), or its description.
 
     Apps and jobs that did not choose a version get the new contents.
     """
-    body = _make_body(file, **options)
+    body = _make_body(file, **options) | ({} if approve is None else {"approve": approve})
     if not body:
-        raise click.UsageError("expected FILE, --description or --label")
+        raise click.UsageError("expected FILE, --description, --label or --approve")
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 

@@ -54,7 +54,7 @@ add_list(secret, _PATH, "secrets", _COLUMNS, "List the secrets.")
 add_request(secret, "info", "GET", _PATH + "/{name}", "Show a secret and its users, without its value.")
 
 
-def _make_description(description: str | None, label: Sequence[str], **options: str | None) -> dict[str, Any]:
+def _make_description(description: str | None, label: Sequence[str], **options: str | int | None) -> dict[str, Any]:
     labels = dict(parse_pair("--label", text) for text in label)
     fields = {"description": description, "labels": labels or None, **options}
     return {name: value for name, value in fields.items() if value is not None}
@@ -111,6 +111,12 @@ def create(
 @_description
 @_label
 @_keep_newline
+@click.option(
+    "--approve",
+    type=click.IntRange(min=1),
+    metavar="VERSION",
+    help="Let deploys with power over nodes reuse this version, whoever wrote it.",
+)
 @pass_session
 def update(session: Session, name: str, file: Path | None, keep_newline: bool, **options: Any) -> None:
     """Give a secret the value in FILE (`-`: standard input), or with options and no FILE another description.

@@ -56,6 +56,8 @@ type ConfigFileChange struct {
 	Labels      map[string]string `json:"labels,omitempty"`
 	// AllowEmpty: whether Content may be empty, which otherwise counts as a mistake.
 	AllowEmpty bool `json:"allow_empty,omitempty"`
+	// Approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
+	Approve *int `json:"approve,omitempty"`
 }
 
 // Content is the contents of one version of a config file.

@@ -73,6 +73,8 @@ type SecretChange struct {
 	Labels      map[string]string `json:"labels,omitempty"`
 	Host        string            `json:"host,omitempty"`
 	Username    string            `json:"username,omitempty"`
+	// Approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
+	Approve *int `json:"approve,omitempty"`
 }
 
 // NewestVersion is the result of a change of a secret or a config file. Version: its newest version.

@@ -1,0 +1,144 @@
+"""Who may write a secret or config file: only a user who may change all that reads it later."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.admission.host_access.delegates import authorise_guarded
+from api.admission.host_access.indirect import authorise_indirect_change
+from api.admission.host_access.programs import PERMISSION, Author, authorise_control, authorise_power
+from api.http.errors import PermissionDenied
+from consensus import commands
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.namespace import short
+from consensus.model.secret import RELEASE_PREFIX, Secret
+from consensus.model.secret_references import VARIABLES_SECRET
+from consensus.model.versions import Versioned
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.delegates import has_power
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_drift import list_members
+from consensus.rights.access import Access, Need
+from consensus.store import lookups
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+STACK_RECORDS = (STACK_LABEL, TEMPLATE_SECRET, VARIABLES_SECRET)
+"""The secrets from which a stack is deployed again."""
+
+
+def check_creation(state: State, author: Author, command: commands.CreateSecret | commands.CreateConfigFile) -> None:
+    """Settings and earlier revisions can name what does not exist now."""
+    _authorise_value(state, author, command.row, "name")
+
+
+def check_secret_update(state: State, author: Author, command: commands.UpdateSecret) -> None:
+    _authorise_approval(author, command.approve)
+    if (row := state.secrets.get(command.name)) is None:
+        return
+    if command.value is not None:
+        _authorise_value(state, author, row, "value")
+        return
+    if command.labels not in (None, row.labels):
+        _authorise_record(state, author, row, "labels")
+    if command.host not in (None, row.host):
+        # The next pull sends the stored password there.
+        author.identity.authorise_in(Need(Access.VIEW, "secrets:read"), row.namespace)
+
+
+def check_config_file_update(state: State, author: Author, command: commands.UpdateConfigFile) -> None:
+    _authorise_approval(author, command.approve)
+    if command.content is not None and (row := state.config_files.get(command.name)) is not None:
+        _authorise_value(state, author, row, "content")
+
+
+def check_deletion(state: State, author: Author, command: commands.DeleteSecret | commands.DeleteConfigFile) -> None:
+    """Check what reads a row without keeping it from being deleted."""
+    row = (state.secrets if isinstance(command, commands.DeleteSecret) else state.config_files).get(command.name)
+    if row is not None:
+        _authorise_cluster_readers(state, author, row, "name")
+        _authorise_stack(state, author, row, "name")
+
+
+def _authorise_approval(author: Author, version: int | None) -> None:
+    if version is not None and not author.may_change_nodes:
+        raise PermissionDenied(f"approve: this needs permission {PERMISSION}")
+
+
+def _name_table(row: Versioned) -> str:
+    return "secrets" if isinstance(row, Secret) else "config_files"
+
+
+def _authorise_value(state: State, author: Author, row: Versioned, field: str) -> None:
+    if not (author.may_change_nodes and author.reach.everywhere):
+        _authorise_workloads(state, author, row, field)
+    _authorise_cluster_readers(state, author, row, field)
+    if isinstance(row, Secret):
+        _authorise_record(state, author, row, field)
+        for name in state.find(lookups.PIPELINES_BY_SECRET, (row.namespace, short(row.name))):
+            authorise_guarded(state, author, state.pipelines[name], field)
+
+
+def _authorise_workloads(state: State, author: Author, row: Versioned, field: str) -> None:
+    """A mounted file or variable can be a script, or name a library to load. A route's password lets people in."""
+    table, name = _name_table(row), short(row.name)
+    key = find_or_make_key(map_namespaces(state, table), row.namespace, name)
+
+    def is_mounted(spec: WorkloadSpec) -> bool:
+        # A row that is created again can give a chosen version another value.
+        mounts = (each for each in data_uses.list_data_mounts(spec, table) if each.version not in row.versions)
+        return any(short(each.name) == name for each in mounts)
+
+    for user in data_uses.list_users(state, table, key):
+        if (workload := state.apps.get(user) or state.jobs.get(user)) is not None and is_mounted(workload.spec):
+            authorise_control(state, author, workload.spec, field)
+            authorise_indirect_change(state, author, workload.spec, field)
+    for spec in _list_possible_specs(state, table, key, row.namespace):
+        if is_mounted(spec) or (table == "secrets" and name in map(short, data_uses.list_route_logins(spec))):
+            authorise_power(state, author, spec, field)
+
+
+def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> Iterator[WorkloadSpec]:
+    """Yield the specs that may use a row now, after a deployment that exists, or after a rollback."""
+    for owner, revision in state.find(lookups.SPECS_BY_DATA, (table, key)):
+        app = state.apps.get(owner)
+        # Once an app has given up its power, its history does not lock its data.
+        if app is not None and (app.rollout or has_power(state, app.spec)):
+            yield state.specs[owner, revision]
+    for deployment_id in state.find(lookups.PENDING_DEPLOYMENTS, namespace):
+        if (spec := state.deployments[deployment_id].change.spec) is not None:
+            yield spec
+    if (checkpoint := state.last_deploys.get(namespace)) is not None:
+        yield from filter(None, checkpoint.before.apps.values())
+        yield from filter(None, checkpoint.before.jobs.values())
+
+
+def _authorise_cluster_readers(state: State, author: Author, row: Versioned, field: str) -> None:
+    for reader, resource in data_uses.list_cluster_readers(state, _name_table(row), row.namespace, short(row.name)):
+        need = Need(Access.ADMIN, f"{resource}:update")
+        if author.identity.reach(need).nowhere:
+            raise PermissionDenied(
+                f"{field}: {reader} uses {'secret' if isinstance(row, Secret) else 'config file'} {short(row.name)!r},"
+                f" so this needs permission {need.permission}, which role admin has"
+            )
+
+
+def _authorise_record(state: State, author: Author, row: Secret, field: str) -> None:
+    """A record that is written directly would avoid the checks of the deploy that it claims to be from."""
+    name = short(row.name)
+    is_record = name in (STACK_LABEL, TEMPLATE_SECRET) or name.startswith(RELEASE_PREFIX)
+    if is_record and not (author.writes_record or author.may_change_nodes):
+        raise PermissionDenied(
+            f"{field}: deploys keep their records in secret {name!r}, so writing it directly needs permission"
+            f" {PERMISSION}"
+        )
+    _authorise_stack(state, author, row, field)
+
+
+def _authorise_stack(state: State, author: Author, row: Versioned, field: str) -> None:
+    if isinstance(row, Secret) and short(row.name) in STACK_RECORDS and not author.writes_record:
+        for _, spec in list_members(state, row.namespace):
+            if isinstance(spec, WorkloadSpec):
+                authorise_power(state, author, spec, field)

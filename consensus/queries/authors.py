@@ -1,0 +1,31 @@
+"""With which rights a version of a secret or config file was written. Pure."""
+
+from __future__ import annotations
+
+from consensus.model.config_file import ConfigVersion
+from consensus.model.ownership import AuthorRights
+from consensus.model.secret import Secret, SecretVersion
+from consensus.model.versions import Versioned, version_id
+from consensus.rights import grants
+from consensus.rights.access import CHANGE_NODES, SEE_ENV
+from consensus.store.state import State
+
+
+def get_version(state: State, row: Versioned, number: int = 0) -> SecretVersion | ConfigVersion:
+    """Return a stored version, by default the newest."""
+    key = version_id(row.name, number or row.version)
+    return state.secret_versions[key] if isinstance(row, Secret) else state.config_versions[key]
+
+
+def find_author_rights(state: State, row: Versioned, number: int = 0) -> AuthorRights:
+    """Versions from before feature level 6 have only their author's name, so that user's present rights count."""
+    version = get_version(state, row, number)
+    if version.author_rights is not None:
+        return version.author_rights
+    if (user := state.users.get(version.created_by)) is None:
+        # Whether a deleted user had access to nodes is unknown, so it is not assumed.
+        return "cluster"
+    grant = grants.of_user(state, user)
+    if not grant.reach(CHANGE_NODES).nowhere:
+        return "nodes"
+    return "cluster" if grant.reach(SEE_ENV).everywhere else "namespaces"
