@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from api.admission.host_access.programs import PERMISSION, listed
 from api.dispatch.call import Call
@@ -62,11 +64,25 @@ class OwnerAnswer(OwnedItem, frozen=True, kw_only=True):
 
 
 async def list_owned(call: Call) -> Response:
-    """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and exports."""
+    """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and exports.
+
+    The filter `owner` also finds the objects for which that user has chosen a destination, or granted power over nodes.
+    """
     state, now_s = call.state, call.now_s
     reaches = {kind: call.identity.reach(need) for kind, need in _READ_NEEDS.items()}
     visible = [each for each in list_delegates(state) if reaches[each.kind].holds(each.namespace)]
-    return await call.paginate(visible, lambda each: describe_owned(state, each, now_s))
+    request = call.read_list_request()
+    filters = (
+        *request.drop_filters("owner").filters,
+        *(partial(_depends_on, user) for user in request.list_expected("owner")),
+    )
+    return await call.make_page(
+        visible, lambda each: describe_owned(state, each, now_s), replace(request, filters=filters)
+    )
+
+
+def _depends_on(user_id: str, item: OwnedItem) -> bool:
+    return user_id in (item.owner, item.granted_by, *item.chosen_by.values())
 
 
 async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
@@ -87,6 +103,7 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
         key=key,
         owner=kept or _choose_owner(call, body.owner, client),
         node_power=_choose_power(call, delegate, known, body.node_power, client),
+        chosen_by=known.chosen_by if kept and known else {},
     )
     if fault := owners.find_fault(state, delegate, row, call.now_s):
         advice = "; node_power grants it yours" if owners.is_powerful(delegate, row) and not body.node_power else ""
@@ -134,7 +151,7 @@ def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
     lines = []
     for delegate, row in plan_leaving(call.state, user_id, heir=heir, deleter=call.identity.user_id):
         fault = owners.find_fault(call.state, delegate, row, call.now_s)
-        if fault and heir and row.owner == Person(user_id=heir):
+        if fault and heir and (row.owner == Person(user_id=heir) or heir in row.chosen_by.values()):
             raise Conflict(f"parameter 'hand_to': {delegate.title} could not act for {heir}, because {fault}")
         if fault:
             lines.append(f"{delegate.title} has stopped; `{owners.make_adoption_command(delegate, row)}` adopts it")

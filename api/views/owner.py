@@ -20,6 +20,8 @@ class OwnedItem(Struct, frozen=True, kw_only=True):
         owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
         node_power: whether it may use power over nodes.
         granted_by: the user who has given it that power; null if there is none.
+        chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
+            It also stops when one of them is deleted or lacks the permissions.
         stopped: why it does not act, and the way out; null if it acts.
         stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
     """
@@ -32,6 +34,7 @@ class OwnedItem(Struct, frozen=True, kw_only=True):
     granted_by: str | None
     stopped: str | None
     stops_with_owner: bool
+    chosen_by: dict[str, str | None] = {}
 
 
 def name_owner(state: State, kind: DelegateKind, key: str) -> str | None:
@@ -46,6 +49,7 @@ def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
     if delegate.kind == "pipeline":
         has_power = is_powerful or owners.may_use_power(state, state.pipelines[delegate.key], now_s)
     grantor = ownership.node_power.by if has_power and ownership and ownership.node_power else None
+    choosers = {} if ownership is None else owners.map_choosers(state, ownership)
     return OwnedItem(
         kind=delegate.kind,
         name=short(delegate.key),
@@ -55,4 +59,5 @@ def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
         granted_by=None if grantor is None else grantor.user_id,
         stopped=owners.explain_stop(state, delegate.kind, delegate.key, now_s) or None,
         stops_with_owner=delegate.is_exposed or is_powerful,
+        chosen_by={field: user_id or None for field, user_id in choosers.items()},
     )

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from consensus.apply.destinations import track_choices
 from consensus.apply.draft import Draft
-from consensus.log.features import OWNERS
+from consensus.log.features import INPUT_AUTHORS, OWNERS
 from consensus.model.origin import Origin
 from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
@@ -32,6 +33,8 @@ def track(draft: Draft) -> None:
     if draft.origin is not None:
         for delegate in list(_list_written(draft)):
             _note_write(draft, draft.origin, delegate)
+        if draft.state.feature_level >= INPUT_AUTHORS:
+            track_choices(draft, draft.origin.user_id)
 
 
 def _is_gone(state: State, kind: DelegateKind, key: str) -> bool:
@@ -111,8 +114,12 @@ def plan_leaving(state: State, user_id: str, *, heir: str, deleter: str) -> Iter
             owner = Person(user_id=successor) if successor else None
         if power is not None and power.by is not None and power.by.user_id == user_id:
             power = NodePower(by=Person(user_id=heir) if heir else None) if needs_power else None
-        if (owner, power) != (row.owner, row.node_power):
-            yield delegate, replace(row, owner=owner, node_power=power)
+        if (owner, power) != (row.owner, row.node_power) or user_id in owners.map_choosers(state, row).values():
+            yield delegate, _pass_choices(replace(row, owner=owner, node_power=power), user_id, heir)
+
+
+def _pass_choices(row: Ownership, user_id: str, heir: str) -> Ownership:
+    return replace(row, chosen_by={field: heir if each == user_id else each for field, each in row.chosen_by.items()})
 
 
 def release(draft: Draft, user_id: str, heir: str) -> None:
@@ -124,5 +131,8 @@ def release(draft: Draft, user_id: str, heir: str) -> None:
         draft.put(row)
     # What remains are rows of apps and jobs that act by themselves no longer.
     for _, row in sorted(draft.state.ownerships.items()):
+        left = _pass_choices(row, user_id, heir)
         if user_id in row.user_ids:
-            draft.put(replace(row, owner=None, node_power=None))
+            left = replace(left, owner=None, node_power=None)
+        if left != row:
+            draft.put(left)

@@ -193,6 +193,7 @@ from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.origin import Origin
+from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.schedule import has_added_form
@@ -462,6 +463,7 @@ _REPLICA = (
     "sidecars",
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
+    (Ownership, "chosen_by"): INPUT_AUTHORS,
     (CreateSecret, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "author_rights"): INPUT_AUTHORS,
     (CreateConfigFile, "author_rights"): INPUT_AUTHORS,

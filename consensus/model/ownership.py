@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 DelegateKind = Literal["pipeline", "job", "backup-schedule", "image-updates", "alert-receiver", "export"]
 OWNED_TABLES: Mapping[DelegateKind, str] = {
@@ -56,12 +56,14 @@ class Ownership(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         key: of the object's row; for an export, its section of the settings.
         owner: None if that user was deleted.
+        chosen_by: by the fields of `map_destinations`, the user other than the owner who has set it; "" if deleted.
     """
 
     kind: DelegateKind
     key: str
     owner: Person | None
     node_power: NodePower | None = None
+    chosen_by: dict[str, str] = field(default_factory=dict)
 
     @property
     def id(self) -> str:

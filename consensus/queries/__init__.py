@@ -28,6 +28,7 @@ machine_progress.py  what a new cloud machine reports about its installation
 namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
 authors.py          with which rights a version of a secret or config file was written
+destinations.py     the settings that decide where an owned object sends data, and whose code it runs
 devices.py          which devices of a node are in use
 owners.py           whether an object may act for its owner; delegates.py: the objects that act without a request
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant

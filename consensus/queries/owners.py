@@ -12,6 +12,7 @@ from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import ApiKey, trace_lineage
 from consensus.queries.delegates import Delegate, find_acting_pipeline, find_delegate, has_power, list_workloads
+from consensus.queries.destinations import map_destinations
 from consensus.queries.provider_users import explain_lapse
 from consensus.rights import grants
 from consensus.rights.access import CHANGE_NODES, Need
@@ -116,7 +117,7 @@ def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
 
 
 def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
-    """Return why the object may not act for the owner in `ownership`; "" if it may."""
+    """Return why the object may not act for the owner, or for whoever chose a destination; "" if it may."""
     owner, needs_power = ownership.owner, is_powerful(delegate, ownership)
     if owner is None:
         return "its owner was deleted"
@@ -125,12 +126,30 @@ def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now
         delegate.is_exposed or needs_power or owner.user_id not in state.users
     ):
         return absence
-    given = list_grants(state, owner)
+    if lack := _explain_lack(state, delegate, owner):
+        return f"its owner {lack}"
+    for field, user_id in map_choosers(state, ownership).items():
+        if not user_id:
+            return f"the user who chose its {field} was deleted"
+        person = Person(user_id=user_id)
+        if fault := explain_absence(state, person, now_s) or _explain_lack(state, delegate, person):
+            return f"{user_id} chose its {field}, and {fault}"
+    return ""
+
+
+def _explain_lack(state: State, delegate: Delegate, person: Person) -> str:
+    given = list_grants(state, person)
     for choices in delegate.needs:
         if not any(_allows(given, need, delegate.namespace) for need in choices):
             where = "" if delegate.namespace is None else f" in namespace {delegate.namespace}"
-            return f"its owner {owner.user_id} lacks permission {choices[0].permission}{where}"
+            return f"{person.user_id} lacks permission {choices[0].permission}{where}"
     return ""
+
+
+def map_choosers(state: State, ownership: Ownership) -> dict[str, str]:
+    """Return the part of `chosen_by` that is about the object's present destinations."""
+    present = map_destinations(state, ownership.kind, ownership.key) if ownership.chosen_by else {}
+    return {field: user_id for field, user_id in sorted(ownership.chosen_by.items()) if field in present}
 
 
 def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:

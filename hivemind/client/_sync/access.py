@@ -87,6 +87,9 @@ class SyncAccessMethods(SyncOperations):
     def owned(self, **query: Scalar) -> Page[models.Owned]:
         """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and
         exports.
+
+        The filter `owner` also finds the objects for which that user has chosen a destination, or granted power over
+        nodes.
         """
         return self.list_of("/owners", "objects", models.Owned, query)
 

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class Owned(Struct, frozen=True, kw_only=True):
@@ -15,6 +15,8 @@ class Owned(Struct, frozen=True, kw_only=True):
         owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
         node_power: whether it may use power over nodes.
         granted_by: the user who has given it that power; null if there is none.
+        chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
+            It also stops when one of them is deleted or lacks the permissions.
         stopped: why it does not act, and the way out; null if it acts.
         stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
     """
@@ -27,6 +29,7 @@ class Owned(Struct, frozen=True, kw_only=True):
     granted_by: str | None
     stopped: str | None
     stops_with_owner: bool
+    chosen_by: dict[str, str] = field(default_factory=dict)
 
 
 class Owner(Struct, frozen=True, kw_only=True):
@@ -40,5 +43,6 @@ class Owner(Struct, frozen=True, kw_only=True):
     granted_by: str | None
     stopped: str | None
     stops_with_owner: bool
+    chosen_by: dict[str, str] = field(default_factory=dict)
     message: str
     warnings: list[str]

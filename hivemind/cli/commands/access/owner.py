@@ -19,7 +19,14 @@ _PATHS = {
     "alert-receiver": "/alert-receivers/{}",
     "export": "/observability/{}",
 }
-_COLUMNS = {"NAME": "name", "KIND": "kind", "OWNER": "owner", "NODE POWER": "node_power", "STOPPED": "stopped"}
+_COLUMNS = {
+    "NAME": "name",
+    "KIND": "kind",
+    "OWNER": "owner",
+    "NODE POWER": "node_power",
+    "STOPPED": "stopped",
+    "CHOSEN BY": "chosen_by",
+}
 
 
 @click.group()

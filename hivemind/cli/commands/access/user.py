@@ -79,7 +79,12 @@ async def _list_owned(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
         return []
-    return [row for row in rows if row["owner"] == name or (row["granted_by"] == name and row["stops_with_owner"])]
+    return [
+        row
+        for row in rows
+        if name in (row["owner"], *row.get("chosen_by", {}).values())
+        or (row["granted_by"] == name and row["stops_with_owner"])
+    ]
 
 
 @user.command()

@@ -29,6 +29,7 @@ export const describeOwned = (row) => `${row.kind} ${[row.namespace, row.name].f
 const COLUMNS = [
   { title: "Object", value: describeOwned },
   { title: "Owner", value: (row) => row.owner ?? "none" },
+  { title: "Destination chosen by", value: (row) => [...new Set(Object.values(row.chosen_by))].map((user) => user ?? "a deleted user").join(", ") },
   { title: "Power over nodes", value: (row) => (row.node_power ? ["yes", row.granted_by].filter(Boolean).join(", from ") : "") },
   {
     title: "Status",

@@ -75,7 +75,7 @@ function DeleteUser({ user, path }) {
 
 /** What acts for a user, and what becomes of it. @param {{user: any, heir: string, setHeir: (name: string) => void}} props */
 function Legacy({ user, heir, setHeir }) {
-  const owned = useRows("/owners").rows?.filter((row) => row.owner === user.id || (row.granted_by === user.id && row.stops_with_owner));
+  const owned = useRows("/owners").rows?.filter((row) => [row.owner, ...Object.values(row.chosen_by)].includes(user.id) || (row.granted_by === user.id && row.stops_with_owner));
   const others = useRows("/users").rows?.map((other) => other.id).filter((id) => id !== user.id) ?? [];
   if (!owned?.length) return null;
   const fate = (/** @type {any} */ row) => (heir ? `passes to ${heir}` : row.stops_with_owner ? "stops" : "passes to you");

@@ -19,18 +19,22 @@ type Owned struct {
 	Stopped string `json:"stopped"`
 	// StopsWithOwner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
 	StopsWithOwner bool `json:"stops_with_owner"`
+	// ChosenBy: the users who have changed where it sends data or takes code from, by field; null for a deleted one. It
+	// also stops when one of them is deleted or lacks the permissions.
+	ChosenBy map[string]string `json:"chosen_by"`
 }
 
 // Owner is the object with its new owner. Warnings: if it has power over nodes, who else can change what it runs.
 type Owner struct {
-	Kind           string   `json:"kind"`
-	Name           string   `json:"name"`
-	Namespace      string   `json:"namespace"`
-	Owner          string   `json:"owner"`
-	NodePower      bool     `json:"node_power"`
-	GrantedBy      string   `json:"granted_by"`
-	Stopped        string   `json:"stopped"`
-	StopsWithOwner bool     `json:"stops_with_owner"`
-	Message        string   `json:"message"`
-	Warnings       []string `json:"warnings"`
+	Kind           string            `json:"kind"`
+	Name           string            `json:"name"`
+	Namespace      string            `json:"namespace"`
+	Owner          string            `json:"owner"`
+	NodePower      bool              `json:"node_power"`
+	GrantedBy      string            `json:"granted_by"`
+	Stopped        string            `json:"stopped"`
+	StopsWithOwner bool              `json:"stops_with_owner"`
+	ChosenBy       map[string]string `json:"chosen_by"`
+	Message        string            `json:"message"`
+	Warnings       []string          `json:"warnings"`
 }

@@ -1,0 +1,93 @@
+"""Records who has changed a destination of an owned object. That user is responsible for it, beside the owner."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Deployment
+from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person
+from consensus.model.strategy import ABTesting
+from consensus.queries import owners
+from consensus.queries.data_uses import resolve_secret
+from consensus.queries.delegates import EXPORTS, Delegate, describe_image_updates, find_delegate
+from consensus.queries.destinations import map_destinations, map_followed_images
+from consensus.store import lookups
+from consensus.store.state import State
+
+_EDITED: tuple[DelegateKind, ...] = ("pipeline", "backup-schedule", "alert-receiver")
+
+
+def track_choices(draft: Draft, user_id: str) -> None:
+    for kind, key in sorted(set(_list_candidates(draft))):
+        delegate = find_delegate(draft.state, kind, key)
+        if delegate is not None and delegate.key == key and find_delegate(draft.before, kind, key) is not None:
+            before, after = (map_destinations(state, kind, key) for state in (draft.before, draft.state))
+            _record(draft, delegate, user_id, before, after, kept=after)
+    for table, key in list(draft.written):
+        if table == "deployments" and key in draft.state.deployments and key not in draft.before.deployments:
+            _track_images(draft, draft.state.deployments[key], user_id)
+
+
+def _list_candidates(draft: Draft) -> Iterator[tuple[DelegateKind, str]]:
+    for table, key in draft.written:
+        yield from ((kind, key) for kind in _EDITED if OWNED_TABLES[kind] == table)
+        if table in ("settings", "secrets"):
+            yield from (("export", name) for name in EXPORTS)
+        for name, row in draft.state.alert_receivers.items() if table == "secrets" else ():
+            if row.secret and resolve_secret(draft.state, row.secret) == key:
+                yield "alert-receiver", name
+
+
+def _track_images(draft: Draft, deployment: Deployment, user_id: str) -> None:
+    """The app gets its new spec later, when no user is at hand."""
+    state, app = draft.state, draft.before.apps.get(deployment.app)
+    if app is None or app.name not in state.apps:
+        return
+    spec = _predict_spec(app.spec, deployment)
+    if (delegate := describe_image_updates(state, spec)) is not None:
+        possible = [state.specs[key] for key in state.find(lookups.SPECS_BY_OWNER, app.name)]
+        possible += [_predict_spec(app.spec, each) for each in state.list_deployments(app.name)]
+        kept = {field for each in possible for field in map_followed_images(each)}
+        _record(draft, delegate, user_id, map_followed_images(app.spec), map_followed_images(spec), kept=kept)
+
+
+def _predict_spec(present: AppSpec, deployment: Deployment) -> AppSpec:
+    spec = deployment.change.spec or replace(present, image=deployment.change.image or present.image)
+    # The winner of an A/B test becomes the app's image.
+    is_test = isinstance(deployment.strategy, ABTesting)
+    return replace(spec, name=present.name, update_strategy=deployment.strategy if is_test else spec.update_strategy)
+
+
+def _record(
+    draft: Draft,
+    delegate: Delegate,
+    user_id: str,
+    before: Mapping[str, object],
+    after: Mapping[str, object],
+    *,
+    kept: Collection[str],
+) -> None:
+    changed = [field for field in after if field not in before or before[field] != after[field]]
+    if not changed:
+        return
+    known = owners.find_ownership(draft.state, delegate)
+    row = known or _adopt(draft.state, delegate, Person(user_id=user_id))
+    chosen_by = {field: user for field, user in row.chosen_by.items() if field in kept and field not in changed}
+    if row.owner is None or row.owner.user_id != user_id:
+        chosen_by |= dict.fromkeys(changed, user_id)
+    if (row := replace(row, chosen_by=dict(sorted(chosen_by.items())))) != known:
+        draft.put(row)
+
+
+def _adopt(state: State, delegate: Delegate, editor: Person) -> Ownership:
+    """Return the first ownership of an object from a version without owners."""
+    keeps_power = delegate.uses_power and (
+        delegate.kind != "pipeline" or state.pipelines[delegate.key].author_rights == "nodes"
+    )
+    return Ownership(
+        kind=delegate.kind, key=delegate.key, owner=editor, node_power=NodePower(by=editor) if keeps_power else None
+    )
