@@ -37,6 +37,7 @@ network_policy.py  network policies
 node.py            nodes; subnets.py: their part of the overlay's range
 origin.py          the conditions of a user's command, its idempotency key and its audit note
 ownership.py       the owners of objects, from their creation and when a user leaves
+destinations.py    who has changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
 stack.py           the checkpoints of stacks
 preview.py         previews of pull requests

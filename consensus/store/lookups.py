@@ -13,7 +13,6 @@ from typing import Any, Generic, TypeVar
 
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.deployment import DeploymentStatus
 from consensus.model.http_route import AUTO, wildcard_of
 from consensus.model.namespace import short, split
 from consensus.model.versions import HELM_KIND, Versioned, find_object_key
@@ -193,10 +192,6 @@ REMOTE_VOLUMES: Lookup[str] = _declare("volumes", "remoteness", lambda _, row: (
 DEPLOYMENTS_BY_APP: Lookup[str] = _declare("deployments", "app", lambda _, row: (row.app,))
 DEPLOYMENTS_BY_END: Lookup[str] = _declare("deployments", "end", lambda _, row: (row.status.finished,))
 """By whether they are finished."""
-PENDING_DEPLOYMENTS: Lookup[str] = _declare(
-    "deployments", "pending", lambda _, row: (row.namespace,) if row.status is DeploymentStatus.PENDING else ()
-)
-"""Those that wait to be executed, by namespace."""
 DEPLOYMENTS_BY_FAILED_REPLICA: Lookup[str] = _declare(
     "deployments", "failed replica", lambda _, row: (each.container_id for each in row.failed_replicas)
 )

@@ -101,15 +101,12 @@ def _authorise_workloads(state: State, author: Author, row: Versioned, field: st
 
 
 def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> Iterator[WorkloadSpec]:
-    """Yield the specs that may use a row now, after a deployment that exists, or after a rollback."""
+    """Yield the specs that may use a row now, after the running deployment, or after a rollback."""
     for owner, revision in state.find(lookups.SPECS_BY_DATA, (table, key)):
         app = state.apps.get(owner)
         # Once an app has given up its power, its history does not lock its data.
         if app is not None and (app.rollout or has_power(state, app.spec)):
             yield state.specs[owner, revision]
-    for deployment_id in state.find(lookups.PENDING_DEPLOYMENTS, namespace):
-        if (spec := state.deployments[deployment_id].change.spec) is not None:
-            yield spec
     if (checkpoint := state.last_deploys.get(namespace)) is not None:
         yield from filter(None, checkpoint.before.apps.values())
         yield from filter(None, checkpoint.before.jobs.values())
