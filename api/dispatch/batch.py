@@ -102,8 +102,8 @@ async def run_atomically(
 ) -> list[Result]:
     """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
 
-    `last` is a command of the request itself, which is applied after them, and has the last of the titles. It is
-    the cluster's bookkeeping: the handler authorises it, and the namespaces of the route's permission do not limit it.
+    `last` is a command of the request itself, which is applied after them, and has the last of the titles. The
+    handler must authorise it: the namespaces of the route's permission do not limit it.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.

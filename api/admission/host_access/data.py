@@ -108,8 +108,9 @@ def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> 
         if app is not None and (app.rollout or has_power(state, app.spec)):
             yield state.specs[owner, revision]
     if (checkpoint := state.last_deploys.get(namespace)) is not None:
-        yield from filter(None, checkpoint.before.apps.values())
-        yield from filter(None, checkpoint.before.jobs.values())
+        replaced = checkpoint.before
+        yield from filter(None, replaced.apps.values())
+        yield from filter(None, replaced.jobs.values())
 
 
 def _authorise_cluster_readers(state: State, author: Author, row: Versioned, field: str) -> None:
