@@ -26,13 +26,16 @@ APP = {"template": "app", "name": "book"}
     ("files", "violated"),
     [
         (make_template(f"A=http://api-{MAIN}:3000", "B=exchange_method", hosts=(MAIN, f"api-{MAIN}")), []),
-        (coolify("SERVICE_URL_WEB", a={"image": "a", "exclude_from_hc": True}, b={"image": "b", "restart": "no"}), []),
+        (
+            coolify("SERVICE_URL_WEB_80", a={"image": "a", "exclude_from_hc": True}, b={"image": "b", "restart": "no"}),
+            [],
+        ),
         (coolify(db={"image": "mysql", "ports": ["3306:3306"]}), ["data"]),
         (coolify(db={"image": "mysql", "volumes": ["data:/var/lib/mysql", "logs:/var/log"]}), []),
         (make_template(hosts=("wiki.corp.test",)), ["domain"]),
         (make_template(f"A=ws://{MAIN}:81"), ["https", "route"]),
         (make_template(f"A={MAIN}", command="serve https://cdn.$A"), ["route"]),
-        (coolify("SERVICE_URL_WEB", "A=$SERVICE_URL_OTHER"), ["route"]),
+        (coolify("SERVICE_URL_WEB_80", "A=$SERVICE_URL_OTHER"), ["route"]),
         (make_template("A=CHANGE_ME", "B=<your key>", "C=http://", "D=https://a.example.com"), ["placeholder"] * 4),
     ],
 )

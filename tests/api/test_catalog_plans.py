@@ -14,6 +14,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec, Retention
 from consensus.model.volume_group import StoragePoolReport
 from runtime.engine.image_facts import ImageFacts
+from tests.api.test_catalog_readers import coolify, dokploy
 from tests.api.test_routes_catalog import BOOK, S3, Shop, list_changes
 from tests.support.templates import make_coolify
 
@@ -210,3 +211,22 @@ async def test_a_route_without_a_port_uses_the_image(variables: list[str], expos
         shop.world.registry.facts = facts
         await shop.install(**BOOK)
         assert [each.port for each in get_app(shop).routes] == [port]
+
+
+@pytest.mark.parametrize(
+    "files", [coolify("SERVICE_URL_WEB"), dokploy('config.domains = [{serviceName = "web", host = "${domain}"}]')]
+)
+async def test_a_port_that_nothing_names_has_a_warning(files: dict[str, str]) -> None:
+    shop = await Shop().start(files, nodes=1)
+    assert "so 80 is assumed" in tell(await shop.install(template="app", domain="app.test", dry_run=True))
+
+
+async def test_a_pooled_stack_gets_copies_when_the_cluster_grows_and_its_dumps_are_not_called_an_archive() -> None:
+    shop = await Shop().start(make("postgres:18", PG), nodes=1)
+    await shop.install(backups=BACKUPS)
+    for node in ("node-2", "node-3"):
+        await shop.world.add_node(node)
+        await shop.world.do(ReportPool(StoragePoolReport(node_id=node, kind="file")))
+    text = tell(await shop.install())
+    assert shop.world.fsm.state.volume_policies["book/v0"].copies == 2
+    assert ("none is lost" in text, "a dump of db" in text, "WAL" in text) == (True, True, False)

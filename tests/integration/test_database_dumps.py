@@ -123,6 +123,23 @@ def test_mariadb(db: Database, load: Any, root: dict[str, str]) -> None:
     assert describe() == dumped
 
 
+@pytest.mark.skipif(not MARIADB.exists(), reason="not installed: mariadb-server")
+def test_mariadb_whose_local_root_has_no_password(db: Database, load: Any) -> None:
+    env = {
+        "MARIADB_ROOT_PASSWORD_FILE": "/run/password",
+        "MYSQL_DATABASE": "shop",
+        "MYSQL_USER": "clerk",
+        "MYSQL_PASSWORD": "clerk",
+    }
+    db.start(load(mariadb_archive), "/var/lib/mysql", "--dump", "mysql", env=env)
+    db.do("run", "--wait")
+    client = 'MYSQL_PWD="$(cat /run/password)" mariadb -u root'
+    db.shell(f"{client} -e \"ALTER USER root@localhost IDENTIFIED BY ''\"")
+    assert "ERROR 1045" in db.try_shell(f"{client} -e ''").stderr
+    db.do("run", "--wait")
+    db.do("restore")
+
+
 @pytest.mark.parametrize(
     "spec",
     [

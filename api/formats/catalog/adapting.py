@@ -53,8 +53,7 @@ def adapt(
 
     remap_ports(layout, record.ports)
     choose_route_ports(layout, record.exposed)
-    corrected = correct_mounts(layout, record.mounts)
-    layout.warnings += corrected if is_new else []
+    layout.warnings += correct_mounts(layout, record.mounts)
     if record.pooled:
         add_volume_default(layout, wanted, "pooled", "true")
     if protect:

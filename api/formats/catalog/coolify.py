@@ -147,7 +147,13 @@ def _add_routes(
             checked = [] if is_main else _CHECKED_PORT.findall(str(layout.services[service].get("healthcheck")))
             likely = checked[0] if checked and usual_port not in checked else usual_port
             layout.add_route(
-                service, host, port, path, strips=strips, likely_port=likely, has_evidence=is_main or bool(checked)
+                service,
+                host,
+                port,
+                path,
+                strips=strips,
+                likely_port=likely,
+                has_evidence=bool(usual_port if is_main else checked),
             )
         address = host + path.rstrip("/")
         addresses[name] = min(addresses.get(name, address), address, key=len)

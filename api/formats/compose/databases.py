@@ -43,8 +43,8 @@ def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]
     for name in list_plain_servers(apps, volumes):
         yield Note(
             f"services.{name}",
-            f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine, and its"
-            " backups go back to any second: see `hivemind help postgres`",
+            f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine if a second"
+            " node has a copy, and its backups go back to any second: see `hivemind help postgres`",
         )
 
 

@@ -9,7 +9,7 @@ import pytest
 from hivemind.api_server.image_inspector import ImageInspector
 from runtime.engine.errors import ImageNotFound
 from runtime.engine.image_facts import ImageFacts, parse_facts
-from tests.hivemind.api_server.test_image_resolver import NoLogins
+from runtime.engine.registry_login import NoLogins
 from tests.support.registry import Registry
 
 
