@@ -19,6 +19,7 @@ app.py       the ASGI application; socket_app.py: its WebSockets, on Quart
 catalog.py   the list of all routes and WebSockets
 catch_up.py  brings a lagging replica up to date before it answers
 deps.py      what the API needs from the rest of the daemon
+repeatable.py  random values that are the same when a lost response is rebuilt
 serve.py     serves the API over HTTP with hypercorn's protocols and our own connections
 
 Conventions that hold for all nouns:

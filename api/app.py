@@ -20,6 +20,7 @@ from api.deps import Deps
 from api.dispatch.background import Background
 from api.dispatch.call import Call, Services
 from api.dispatch.dispatcher import Caller, Dispatcher
+from api.dispatch.response_store import ResponseStore
 from api.dispatch.sockets import SocketRoute
 from api.events.frames import Frames
 from api.http import cors
@@ -46,7 +47,7 @@ REMEMBERED_ANSWERS = 64
 
 
 class Api:
-    """One node's API. `journal.run` and `background.run` must run beside it (api/serve.py does that).
+    """One node's API. `journal.run`, `responses.run` and `background.run` must run beside it (api/serve.py does that).
 
     Quart handles WebSockets only (socket_app.py). HTTP requests bypass it (http/connection.py), because its contexts,
     hooks, signals and tasks, which this API does not use, would take half of the time of a small response.
@@ -55,6 +56,7 @@ class Api:
     def __init__(self, deps: Deps, table: RouteTable[Call], socket_routes: Iterable[SocketRoute]) -> None:
         self.closing = Closing()
         self.journal = Journal(deps)
+        self.responses = ResponseStore(deps)
         self.background = Background(deps.contain)
         self.routes = table.routes
         self._table = table
@@ -68,6 +70,7 @@ class Api:
             authenticator=Authenticator(deps, self.journal, catch_up),
             closing=self.closing,
             journal=self.journal,
+            responses=self.responses,
             catch_up=catch_up,
             background=self.background,
             limits=RateLimits(deps.settings),

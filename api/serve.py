@@ -165,6 +165,7 @@ async def serve(
     addresses = [tuple(listener.socket.getsockname()[:2]) for listener in listeners]
     async with trio.open_nursery() as timer:
         timer.start_soon(app.journal.run)
+        timer.start_soon(app.responses.run)
         timer.start_soon(app.background.run)
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
@@ -186,6 +187,7 @@ async def serve(
             timer.start_soon(_end_by_force, server, config.grace_s, connections.cancel_scope)
         with trio.move_on_after(LAST_NOTES_S):
             await app.journal.flush()
+            await app.responses.flush()
         timer.cancel_scope.cancel()
 
 

@@ -14,17 +14,18 @@ from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+import msgspec
 import trio
 from msgspec import UNSET, Struct, UnsetType
 
 from api.dispatch.call import Call, Propose
-from api.dispatch.dispatcher import authorise, format_target, read_query, take_namespace
+from api.dispatch.dispatcher import authorise_call, format_target, make_keyed_write, read_query, take_namespace
+from api.dispatch.idempotency import is_keyed
 from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.http.responses import JSON, Response, encode
 from api.resources.names import Names
-from api.resources.route import Route
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.commands import AnyCommand
@@ -35,7 +36,7 @@ from consensus.model.origin import Origin
 from consensus.model.ownership import AuthorRights
 from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.rights.access import Access
-from consensus.rights.reach import EVERYWHERE
+from consensus.rights.reach import EVERYWHERE, NOWHERE
 from consensus.store.state import State
 
 MOST_DEPTH = 4
@@ -89,12 +90,25 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
         try:
             if size > MAX_ANSWER_BYTES:
                 raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_ANSWER_BYTES >> 20} MiB")
-            route, call = _prepare(batch, operation, number)
-            results.append(await _finish(route, call))
+            results.append(await _run_one(*_prepare(batch, operation, number)))
             size += len(encode(results[-1]))
         except Exception as error:
             results.append(make_failure(translate(error)))
+    if batch.attempt is not None:
+        has_writes = any(operation.method.upper() != "GET" for operation in operations)
+        batch.attempt.is_final = has_writes and all(result.status < 500 for result in results)
     return results
+
+
+async def _run_one(call: Call, names: Names | None) -> Result:
+    if names is None:
+        return await _finish(call)
+    if not is_keyed(call.route, call.headers, call.state):
+        authorise_call(call, names, call.path)
+        return await _finish(call)
+    # Each operation has a key of its own, so that the retry of an interrupted batch resumes it.
+    response = await make_keyed_write(call, names, partial(call.route.handler, call)).respond()
+    return Result(success=True, status=response.status, data=msgspec.json.decode(response.body)["data"])
 
 
 async def run_atomically(
@@ -181,9 +195,12 @@ class _Prepared:
         try:
             # A reference cycle would keep the call, and the state in it, until a garbage collection.
             propose = partial(_Prepared._propose, weakref.proxy(self))
-            self._route, self.call = _prepare(batch, operation, number, propose=propose, after=after)
-            if self._route.reads or not self._route.replicated:
-                raise InvalidRequest(f"{self._route.name} cannot be part of an atomic batch")
+            self.call, names = _prepare(batch, operation, number, propose=propose, after=after)
+            self.call.attempt, route = batch.attempt, self.call.route
+            if names is not None:
+                authorise_call(self.call, names, self.call.path)
+            if route.reads or not route.replicated:
+                raise InvalidRequest(f"{route.name} cannot be part of an atomic batch")
         except ApiError as error:
             raise _make_batch_error(error, title) from None
 
@@ -199,7 +216,7 @@ class _Prepared:
 
     async def run(self) -> None:
         try:
-            self._result = await _finish(self._route, self.call)
+            self._result = await _finish(self.call)
         except Exception as error:
             self._error = translate(error)
         finally:
@@ -228,8 +245,8 @@ class _Prepared:
 
 def _prepare(
     batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
-) -> tuple[Route[Call], Call]:
-    """Find the route of an operation, and authorise it. Raises ApiError."""
+) -> tuple[Call, Names | None]:
+    """Return the call for an operation, and unless it is public the names for `authorise_call`. Raises ApiError."""
     if batch.depth >= MOST_DEPTH:
         raise InvalidRequest(f"expected operations that are nested {MOST_DEPTH} levels deep at most")
     parts = urlsplit(operation.path)
@@ -243,10 +260,9 @@ def _prepare(
     namespace = take_namespace(route, query)
     target = format_target(parts.path, namespace)
     variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
-    names, reach = None, EVERYWHERE
+    names = None
     if route.access is not Access.PUBLIC:
         names = Names(batch.identity, route.need, namespace or query.text(NAMESPACE.name), after)
-        variables, reach = authorise(batch.services, names, route, path=variables, target=target, address=batch.address)
     body = b"" if operation.body is None else encode(operation.body)
 
     async def read_body() -> bytes:
@@ -266,7 +282,7 @@ def _prepare(
         headers=headers,
         identity=batch.identity,
         names=names,
-        reach=reach,
+        reach=EVERYWHERE if names is None else NOWHERE,
         still_allowed=batch.still_allowed,
         read_body=read_body,
         propose=propose,
@@ -275,11 +291,11 @@ def _prepare(
     call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
     if isinstance(operation, RecordWrite):
         call.writes_record, call.record_rights = True, operation.author_rights
-    return route, call
+    return call, names
 
 
-async def _finish(route: Route[Call], call: Call) -> Result:
-    answer = await route.handler(call)
+async def _finish(call: Call) -> Result:
+    answer = await call.route.handler(call)
     if not isinstance(answer, Response):
-        raise InvalidRequest(f"{route.name} returns a stream, which cannot be part of a batch")
+        raise InvalidRequest(f"{call.route.name} returns a stream, which cannot be part of a batch")
     return Result(success=True, status=answer.status, data=answer.data)

@@ -25,12 +25,14 @@ from api.auth.journal import Journal
 from api.auth.rate_limits import RateLimits
 from api.catch_up import CatchUp
 from api.deps import Deps
+from api.dispatch.attempt import Attempt
 from api.dispatch.audit_objects import name_objects
 from api.dispatch.background import Background
+from api.dispatch.response_store import ResponseStore
 from api.events.frames import Frames
 from api.http import body as bodies
 from api.http.closing import Closing
-from api.http.errors import InvalidRequest, NotFound, UnsupportedMediaType, translate_refusal
+from api.http.errors import InvalidRequest, NotFound, ResponseLost, UnsupportedMediaType, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.http.responses import Raw, Response
@@ -50,7 +52,7 @@ from consensus.log.entry import CommandId, Entry
 from consensus.log.features import OWNERS, TRACES
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.namespace import Reach as OriginReach
-from consensus.model.origin import Guard, Once, Origin
+from consensus.model.origin import Guard, Once, Origin, scope_key
 from consensus.model.ownership import AuthorRights
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
@@ -93,6 +95,7 @@ class Services(Struct, frozen=True):
     authenticator: Authenticator
     closing: Closing
     journal: Journal
+    responses: ResponseStore
     catch_up: CatchUp
     background: Background
     limits: RateLimits
@@ -128,6 +131,7 @@ class Call:
         image_warnings: those of security policies about the images of the proposed commands.
         span: names the span of the request; "" if it is not traced.
         warnings: those of admission. They are added to the answer, and the operations of a batch share them.
+        attempt: set while the request runs as a `KeyedWrite`.
         depth: in how many batches this operation is.
         is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
             then keep their unresolved secret references.
@@ -176,6 +180,8 @@ class Call:
         self.image_warnings: list[str] = []
         self.span = ""
         self.depth = 0
+        self.attempt: Attempt | None = None
+        self._fingerprint = ""
         self.is_recovery = False
         self.writes_record = False
         self.record_rights: AuthorRights | None = None
@@ -194,13 +200,24 @@ class Call:
             raise RuntimeError(f"{self.route.name} is not declared as an upload")
         return self._pieces
 
+    @pieces.setter
+    def pieces(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces = pieces
+
     @property
     def state(self) -> State:
         """The state of this node; in an atomic batch, the state that the operations before this one will leave."""
-        return self._state_before or self.deps.replica.state
+        return self._state_before or self.committed_state
+
+    @property
+    def committed_state(self) -> State:
+        """The state of this node; while a lost response is rebuilt, the state at the time of the first request."""
+        return (self.attempt.state if self.attempt else None) or self.deps.replica.state
 
     @property
     def now_s(self) -> float:
+        if self.attempt is not None and self.attempt.committed is not None:
+            return self.attempt.committed.time_s
         return self.deps.now_s()
 
     async def decode_body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
@@ -267,7 +284,7 @@ class Call:
         """Return the key of the row of `table` that the client means by `name`. Raises InvalidRequest, NotFound."""
         if self._names is None:
             raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
-        return self._names.key(self.deps.replica.state, table, name)
+        return self._names.key(self.committed_state, table, name)
 
     async def read_raw_body(self) -> bytes:
         """Return the body as it was sent, for signatures."""
@@ -392,6 +409,11 @@ class Call:
         return None if namespaces is None else OriginReach(self.route.permission, tuple(sorted(namespaces)))
 
     async def _propose_now(self, command: AnyCommand, origin: Origin) -> AnyOutcome:
+        if self.attempt is not None and self.attempt.committed is not None:
+            if origin.once is None:
+                raise ResponseLost("the request has further steps, which may not have been done")
+            self.attempt.is_past_commit = True
+            return self.attempt.committed.outcome
         timeout_s = self.deps.settings.propose_timeout_s
         return (await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)).outcome
 
@@ -407,16 +429,24 @@ class Call:
     def is_repeated(self) -> bool:
         """Whether the cluster has accepted a request of this user with this Idempotency-Key before."""
         key = self.idempotency_key
-        return key is not None and f"{self.identity.user_id}/{key}" in self.state.once
+        return key is not None and scope_key(self.identity.user_id, key) in self.state.once
 
     async def _make_once(self) -> Once | None:
         key = self.idempotency_key
         if key is None:
             return None
-        request = f"{self.route.method} {self.target}\n".encode() + await self._read_body()
+        return Once(key, await self.compute_fingerprint(), b"" if self.attempt is None else self.attempt.context)
+
+    async def compute_fingerprint(self) -> str:
+        """Return a digest of the method, the target and the body, unless that is an upload."""
+        if self._fingerprint:
+            return self._fingerprint
+        body = b"" if self.route.upload else await self._read_body()
+        request = f"{self.route.method} {self.target}\n".encode() + body
         # The fingerprint is stored. Without a secret in it, a password in the request could be guessed from it.
         secret = self.deps.fingerprint_key() if self.state.feature_level >= KEYED_FINGERPRINTS else b""
-        return Once(key, hashlib.blake2b(request, digest_size=12, key=secret).hexdigest())
+        self._fingerprint = hashlib.blake2b(request, digest_size=12, key=secret).hexdigest()
+        return self._fingerprint
 
     def _make_guard(self, about: tuple[str, str] | None) -> Guard | None:
         if_match, subject = self.headers.get("if-match"), self.route.subject
@@ -437,21 +467,21 @@ class Call:
 
     @property
     def read_context(self) -> ReadContext:
-        return ReadContext(self.deps, self.identity)
+        return ReadContext(self.deps, self.identity, self.committed_state)
 
     def require(self, namespace: str) -> None:
         """Check the permission for an action in `namespace` that proposes no command. Raises PermissionDenied."""
         if not self.reach.holds(namespace):
             self.identity.authorise_in(self.route.need, namespace)
 
-    def note(self, message: str = "") -> None:
+    def note(self, message: str = "", *, outcome: str = "done") -> None:
         """Add an action that proposes no command to the audit log."""
         self.services.journal.note_request(
             self.identity,
             address=self.address,
             action=self.route.name,
             target=self.target,
-            outcome="done",
+            outcome=outcome,
             message=message,
         )
 

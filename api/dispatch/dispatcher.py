@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Protocol
@@ -18,6 +18,7 @@ from api.auth.identity import Identity
 from api.auth.rate_limits import FREE_READER, Use, enforce, make_limit_headers, pick_tighter
 from api.auth.revocable import RevocableBody, RevocablePieces
 from api.dispatch.call import Call, Services
+from api.dispatch.idempotency import REPLAYED, KeyedWrite, is_keyed
 from api.http import compression, versions
 from api.http.byte_body import ByteBody
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
@@ -101,6 +102,7 @@ class Dispatcher(Struct, frozen=True):
         target = format_target(request.path.removeprefix("/api"), namespace)
         identity, names, reach, still_allowed = None, None, EVERYWHERE, lambda: True
         pieces: AsyncIterator[bytes] | None = None
+        has_key = is_keyed(route, request.headers, self.services.deps.replica.state)
         if route.access is not Access.PUBLIC:
             self.require_fit()
             authorization = request.headers.get("authorization")
@@ -112,7 +114,10 @@ class Dispatcher(Struct, frozen=True):
                 self.charge(caller, identity, "reads" if route.reads else "writes", cost=cost)
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
             still_allowed = self.services.authenticator.watch(identity, bearer(authorization), route.need)
-            path, reach = await self._authorise(names, route, still_allowed, path=path, target=target, address=address)
+            if not has_key:
+                path, reach = await self._authorise(
+                    names, route, still_allowed, path=path, target=target, address=address
+                )
             if route.upload:
                 pieces = RevocablePieces(request.body, identity, self.services.deps.replica)
         call = Call(
@@ -133,6 +138,12 @@ class Dispatcher(Struct, frozen=True):
             is_head=request.method == "HEAD",
             pieces=pieces,
         )
+        if has_key and names is not None:
+            write = make_keyed_write(call, names, partial(self._run_write, call))
+            reply = await render(await write.respond(), call)
+            if write.is_replayed:
+                reply.headers[REPLAYED] = "true"
+            return reply
         state = self.services.deps.replica.state
         try:
             return await self._respond(call)
@@ -170,8 +181,7 @@ class Dispatcher(Struct, frozen=True):
 
     async def _respond(self, call: Call) -> Reply:
         if not call.route.reads:
-            with self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
-                return await render(_add_warnings(await call.route.handler(call), call.warnings), call)
+            return await render(await self._run_write(call), call)
         if call.query.boolean("consistent"):
             await self._confirm()
         poll = LongPoll(call.query, call.deps.replica, self.services.closing)
@@ -184,6 +194,10 @@ class Dispatcher(Struct, frozen=True):
                 # With a later index, a client that waits for the next one would miss a change.
                 reply.headers[INDEX] = str(poll.index)
                 return reply
+
+    async def _run_write(self, call: Call) -> Response | Raw | Stream:
+        with self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
+            return _add_warnings(await call.route.handler(call), call.warnings)
 
     async def _run_read(self, call: Call) -> Response | Raw | Stream:
         """Return the result of a read.
@@ -289,6 +303,20 @@ def authorise(
     """
     with _audit_refusals(services, names, route, target=target, address=address):
         return _check_permission(services.deps.replica.state, names, route, path)
+
+
+def authorise_call(call: Call, names: Names, path: Mapping[str, str]) -> None:
+    """Do what `authorise` does in the state of `call`, and set its path and reach."""
+    with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
+        call.path, call.reach = _check_permission(call.committed_state, names, call.route, path)
+
+
+def make_keyed_write(call: Call, names: Names, handle: Callable[[], Awaitable[Response | Raw | Stream]]) -> KeyedWrite:
+    """Prepare a call whose path is not resolved yet. Raises PermissionDenied if no namespace allows the operation."""
+    with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
+        call.identity.require_enrolled(call.route.name)
+        call.identity.authorise(call.route.need)
+    return KeyedWrite(call, partial(authorise_call, call, names, call.path), handle)
 
 
 def _check_permission(

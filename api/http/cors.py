@@ -16,7 +16,7 @@ from consensus.store.state import State
 
 _METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
 _EXPOSED = (
-    "ETag, Retry-After, X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset,"
+    "ETag, Idempotency-Replayed, Retry-After, X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset,"
     " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms"
 )
 _REMEMBER_S = 7200

@@ -11,6 +11,7 @@ ApiError
 ├── RequestTimeout          408 request_timeout
 ├── NotAcceptable           406 not_acceptable
 ├── Conflict                409 resource_conflict
+│   └── ResponseLost        409 response_lost
 ├── PreconditionFailed      412 precondition_failed
 ├── PayloadTooLarge         413 payload_too_large
 ├── UnsupportedMediaType    415 unsupported_media_type
@@ -127,6 +128,15 @@ class RequestTimeout(ApiError):
 
 class Conflict(ApiError):
     status, code = 409, "resource_conflict"
+
+
+class ResponseLost(Conflict):
+    """A retry cannot get the response of the first request, which has taken effect."""
+
+    code = "response_lost"
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"the first request with this Idempotency-Key took effect, but its response is lost: {why}")
 
 
 class PreconditionFailed(ApiError):

@@ -15,6 +15,7 @@ from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON
 from api.http.responses import JSON
 from api.openapi.examples import example_of
+from api.resources.effects import Effects, classify_effects
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, map_fields
 from api.resources.route import Route
 from consensus.rights.access import Access
@@ -181,8 +182,8 @@ def _header_parameters(route: Route[Any]) -> list[dict[str, Any]]:
     names = {}
     if route.reads:
         names["If-None-Match"] = "an ETag: 304 if the response has not changed"
-    if route.method == "POST" and route.replicated:
-        names["Idempotency-Key"] = "retries with the same key, at any node, act only once and get the same response"
+    if classify_effects(route) is not Effects.UNTRACKED:
+        names["Idempotency-Key"] = "retries with the same key, at any node, act only once and get the first response"
     if not route.reads and route.subject is not None:
         names["If-Match"] = "the resource's ETag: 412 if the resource has changed since"
     return [

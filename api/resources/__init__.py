@@ -3,6 +3,7 @@
 address_survey.py   asks nodes which floating addresses they hold
 container_names.py  finds the container that a client means by a short name
 database_survey.py  asks nodes what they see of their database servers
+effects.py          where a route has its effects, which decides how it is retried
 etags.py            ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``
 listing.py          filters, sorting, pagination and selection of fields, the same for the lists of all nouns
 memo.py             a cache of values that were made from frozen objects, valid as long as the source is the same object

@@ -39,8 +39,8 @@ T = TypeVar("T")
 class ReadContext:
     """The State from which a whole response is made, and the client who reads it."""
 
-    def __init__(self, deps: Deps, identity: Identity) -> None:
-        self.state: State = deps.replica.state
+    def __init__(self, deps: Deps, identity: Identity, state: State | None = None) -> None:
+        self.state: State = state or deps.replica.state
         self.cluster: ClusterView = deps.cluster
         self.identity = identity
         self.now_s = deps.now_s()

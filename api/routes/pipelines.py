@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-import secrets
 from typing import Annotated
 from urllib.parse import urlsplit
 
@@ -27,6 +26,7 @@ from api.http.errors import (
 )
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
+from api.repeatable import RANDOM
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
@@ -335,7 +335,7 @@ def _secret(call: Call, hook: str) -> str:
 async def renew_webhook(call: Call) -> Response:
     """Give a pipeline a webhook with a new URL and secret, for pushes to its repository. An earlier one ends."""
     delegation.require_lasting(call, "a webhook")
-    hook = secrets.token_hex(16)
+    hook = RANDOM.randbytes(16).hex()
     await call.propose(SetPipelineHook(name=call.path["id"], hook=hook))
     message = "Webhook created successfully"
     secret = _secret(call, hook)

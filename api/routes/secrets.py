@@ -17,6 +17,7 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
+from api.repeatable import RANDOM
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
@@ -125,7 +126,7 @@ async def create(call: Call) -> Response:
 async def create_deploy_key(call: Call) -> Response:
     """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
     body = await call.place_new_row(await call.decode_body(DeployKeyBody))
-    private, public = generate_key_pair()
+    private, public = generate_key_pair(RANDOM.randbytes(32))
     await _store(
         call, SecretBody(name=body.name, namespace=body.namespace, value=private.decode(), description="SSH deploy key")
     )

@@ -43,6 +43,7 @@ stack.py           the checkpoints of stacks
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
+response.py        the stored responses of requests with an Idempotency-Key
 security_policy.py  security policies, and the images that they refuse
 service.py         services and their virtual addresses
 setting.py         settings of the whole cluster
@@ -103,6 +104,7 @@ from consensus.apply import (
     preview,
     priority,
     reboot,
+    response,
     rows,
     second_factor,
     secret,
@@ -277,6 +279,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdateGroup: access.update_group,
     commands.DeleteGroup: access.delete_group,
     commands.RecordAccess: access.record,
+    commands.ClaimRequest: response.claim,
+    commands.StoreResponses: response.store,
     commands.PushImage: cluster_image.push,
     commands.RemoveImageName: cluster_image.remove_name,
     commands.ReportImageHolders: cluster_image.report_holders,

@@ -17,14 +17,12 @@ from consensus.encoding.digest import digest_row
 from consensus.log.entry import Entry
 from consensus.model.audit import AuditNote
 from consensus.model.namespace import Reach
-from consensus.model.origin import Guard, OnceRecord, Origin
+from consensus.model.origin import Guard, OnceRecord, Origin, find_unexpired, scope_key
 from consensus.outcomes import AnyOutcome, Refusal, RefusalCode, conflict, not_found
 from consensus.queries.namespaces import check_reach
 from consensus.steps import Steps
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-
-ONCE_TTL_S = 24 * 3600.0
 
 
 def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
@@ -61,7 +59,13 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     if origin.once is not None and not isinstance(outcome, Refusal):
         once = origin.once
         draft.put_once(
-            OnceRecord(key=_owned(origin), fingerprint=once.fingerprint, outcome=outcome, time_s=draft.time_s)
+            OnceRecord(
+                key=scope_key(origin.user_id, once.key),
+                fingerprint=once.fingerprint,
+                outcome=outcome,
+                time_s=draft.time_s,
+                context=once.context,
+            )
         )
     draft.add_audit_note(_note(draft, origin, outcome))
     return draft, outcome
@@ -94,17 +98,15 @@ def _worded(draft: Draft, outcome: AnyOutcome) -> AnyOutcome:
     return reworded(outcome, draft.state.feature_level) if isinstance(outcome, Refusal) else outcome
 
 
-def _owned(origin: Origin) -> str:
-    """The idempotency key with its user, so that equal keys of different users do not collide."""
-    return f"{origin.user_id}/{'' if origin.once is None else origin.once.key}"
-
-
 def _remembered(draft: Draft, origin: Origin) -> AnyOutcome | None:
     if origin.once is None:
         return None
-    record = draft.state.once.get(_owned(origin))
-    if record is None or record.time_s <= draft.time_s - ONCE_TTL_S:
-        return None
+    key = scope_key(origin.user_id, origin.once.key)
+    record = find_unexpired(draft.state.once, key, draft.time_s)
+    if record is None:
+        # A delayed attempt must not take effect after another one has reported that nothing had to change.
+        response = find_unexpired(draft.state.responses, key, draft.time_s)
+        return None if response is None or response.is_claim else conflict("the Idempotency-Key was used before")
     if record.fingerprint != origin.once.fingerprint:
         return conflict("the Idempotency-Key was used for another request")
     return record.outcome

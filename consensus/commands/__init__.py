@@ -32,6 +32,7 @@ stack.py           the way back from the deploy of a stack
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
+response.py        the stored responses of requests with an Idempotency-Key
 secret.py          secrets
 security_policy.py  security policies
 service.py         services
@@ -200,6 +201,7 @@ from consensus.commands.pipeline import (
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.priority import CreatePriorityClass, DeletePriorityClass
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
+from consensus.commands.response import ClaimRequest, StoreResponses
 from consensus.commands.second_factor import (
     BeginSecondFactor,
     ConfirmSecondFactor,
@@ -419,6 +421,8 @@ AnyCommand = (
     | UpdateGroup
     | DeleteGroup
     | RecordAccess
+    | ClaimRequest
+    | StoreResponses
     | RaiseAlert
     | ResolveAlert
     | AcknowledgeAlert

@@ -108,6 +108,7 @@ from consensus.commands.pipeline import (
 )
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
+from consensus.commands.response import ClaimRequest, StoreResponses
 from consensus.commands.second_factor import (
     BeginSecondFactor,
     ConfirmSecondFactor,
@@ -192,7 +193,7 @@ from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
 from consensus.model.network import Network
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
-from consensus.model.origin import Origin
+from consensus.model.origin import Once, Origin
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_trigger import PipelineTriggers
@@ -296,6 +297,8 @@ ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
 ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
+STORED_RESPONSES = 6
+"""From this level on, the cluster stores the responses of requests with an Idempotency-Key."""
 CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
 INPUT_AUTHORS = 6
@@ -425,6 +428,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
     SetOwnership: OWNERS,
+    ClaimRequest: STORED_RESPONSES,
+    StoreResponses: STORED_RESPONSES,
     ReportDomains: OBSERVED_DOMAINS,
     SetDomainPage: OBSERVED_DOMAINS,
     AbortMajorUpgrade: DATABASES,
@@ -598,6 +603,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BackupSpec, "incremental"): INCREMENTAL_BACKUPS,
     (DeleteUser, "heir"): OWNERS,
     (Origin, "objects"): OWNERS,
+    (Once, "context"): STORED_RESPONSES,
     (AuditNote, "objects"): OWNERS,
     (Tenant, "payer"): OWNERS,
     **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import TypeVar
+
 from msgspec import Struct
 
 from consensus.model.namespace import Reach
 from consensus.outcomes import AnyOutcome
 
+ONCE_TTL_S = 24 * 3600.0
 
-class Once(Struct, frozen=True):
-    """A client's Idempotency-Key, and a fingerprint of the request that has it."""
+
+class Once(Struct, frozen=True, omit_defaults=True):
+    """A client's Idempotency-Key, and a fingerprint of the request that has it.
+
+    `context` is what the API needs to rebuild the response, sealed with the member key.
+    """
 
     key: str
     fingerprint: str
+    context: bytes = b""
 
 
 class Guard(Struct, frozen=True):
@@ -61,10 +70,43 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     objects: tuple[str, ...] = ()
 
 
-class OnceRecord(Struct, frozen=True, kw_only=True):
+class OnceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The outcome of a request with an Idempotency-Key. A repeated request gets the same answer and does nothing."""
 
     key: str
     fingerprint: str
     outcome: AnyOutcome
     time_s: float
+    context: bytes = b""
+
+
+class StoredResponse(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The response to a request with an Idempotency-Key, or the claim of the daemon that is running the request.
+
+    Attributes:
+        sealed: the request's context and response, sealed with the member key.
+        node_id: with `boot_id`, the daemon that holds the claim; "" in a response.
+    """
+
+    key: str
+    time_s: float
+    sealed: bytes
+    node_id: str = ""
+    boot_id: str = ""
+
+    @property
+    def is_claim(self) -> bool:
+        return bool(self.node_id)
+
+
+R = TypeVar("R", OnceRecord, StoredResponse)
+
+
+def scope_key(user_id: str, key: str) -> str:
+    """Return an idempotency key with its user, so that equal keys of different users do not collide."""
+    return f"{user_id}/{key}"
+
+
+def find_unexpired(rows: Mapping[str, R], key: str, now_s: float) -> R | None:
+    row = rows.get(key)
+    return None if row is None or row.time_s <= now_s - ONCE_TTL_S else row

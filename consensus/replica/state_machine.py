@@ -23,6 +23,7 @@ from consensus.replica import snapshot
 from consensus.replica.events import EventLog
 from consensus.replica.failed_entry import FailedEntry, describe_failure
 from consensus.replica.fingerprint import Fingerprint, update_row_sum
+from consensus.replica.unanswered import Unanswered
 from consensus.replica.watch import Watch
 from consensus.steps import Steps, run_steps
 from consensus.store.state import State, free_in_pieces
@@ -74,6 +75,7 @@ class StateMachine:
         index: the log index of the last applied entry.
         events: the history of events.
         watch: wakes tasks that wait for an index.
+        unanswered: the states from which lost responses are rebuilt.
         failed_entry: the entry that could not be applied, after which this node applies no others; or None.
         fingerprint: the fingerprint of the state and of all applied entries; see fingerprint.py.
         checkpoints: the fingerprint's chain after about every hundredth entry, by index. These are the same on all
@@ -85,6 +87,7 @@ class StateMachine:
         self.index = 0
         self.events = EventLog()
         self.watch = Watch()
+        self.unanswered = Unanswered()
         self.failed_entry: FailedEntry | None = None
         self._applying: Entry | bytes = b""
         """The entry that is being applied; its encoding until it is decoded."""
@@ -251,6 +254,7 @@ class StateMachine:
         self.index = index
         session.answers[number] = outcome
         self.state = draft.state
+        self.unanswered.track(entry, draft)
         self.events.append(draft.events)
         if draft.touched_apps:
             self._touch(draft.touched_apps)
@@ -320,6 +324,7 @@ class StateMachine:
         freeing, owners = free_in_pieces([self.state]), self.state.task_owners
         self.state, self.index = image.state, image.index
         self.fingerprint, self.checkpoints = image.fingerprint, {}
+        self.unanswered = Unanswered()
         self.events, self._sessions, self._parts = events, sessions, {}
         for part in image.parts:
             self._parts.setdefault(part.id, []).append(part)

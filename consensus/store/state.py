@@ -45,7 +45,7 @@ from consensus.model.namespace import qualified, short
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import ConditionKind, Node, RemovedNode
 from consensus.model.node_pool import NodePool, NodePoolReport
-from consensus.model.origin import OnceRecord
+from consensus.model.origin import OnceRecord, StoredResponse
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
@@ -213,6 +213,7 @@ class State(Struct, frozen=True, kw_only=True):
     databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
     catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
     image_rollbacks: Annotated[Map[str, RolledBackImages], Table(key="app", level=6)] = Map()
+    responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -59,9 +59,9 @@ class _HostKeyChanged(CheckoutFailed):
     """The server has none of the known host keys. The text is the fingerprint of its key."""
 
 
-def generate_key_pair() -> tuple[bytes, str]:
+def generate_key_pair(seed: bytes | None = None) -> tuple[bytes, str]:
     """Return a new private key in the format of OpenSSH, and its public key."""
-    key = Ed25519PrivateKey.generate()
+    key = Ed25519PrivateKey.generate() if seed is None else Ed25519PrivateKey.from_private_bytes(seed)
     public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
     return key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()), public
 

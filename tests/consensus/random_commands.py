@@ -30,6 +30,7 @@ from consensus.model.login_provider import GroupMapping, LoginProvider
 from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.node import NodeStatus, Taint
+from consensus.model.origin import StoredResponse
 from consensus.model.ownership import Ownership, Person
 from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRunStatus
@@ -429,6 +430,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.SetStackCheckpoint("default", None),
     lambda rng, _: c.SetCatalogSource(CatalogSource(name="team", files=rng.randbytes(2)), rng.random() < 0.5),
     lambda rng, _: c.DeleteCatalogSource("team"),
+    lambda rng, _: c.ClaimRequest(StoredResponse(key=rng.choice("ab"), time_s=1.0, sealed=b"", node_id="n1")),
+    lambda rng, _: c.StoreResponses((StoredResponse(key=rng.choice("ab"), time_s=1.0, sealed=b"x"),)),
     lambda rng, _: c.SetDomainPage("a.test", (rng.choice(_APPS),), rng.choice([None, "", "<p>"]), rng.random() < 0.5),
     lambda rng, _: c.ReportDomains(
         node := rng.choice(_NODES),

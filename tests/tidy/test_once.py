@@ -25,6 +25,7 @@ MECHANISMS = {
         {
             "consensus/replica/attempts.py": "the mechanism",
             "api/auth/journal.py": "it names the user as the origin",
+            "api/dispatch/idempotency.py": "a user waits for the answer",
             "hivemind/credentials/password_reset.py": "a user waits for the answer",
             "hivemind/lifecycle/admitting.py": "a newcomer waits for the answer",
             "hivemind/lifecycle/presence.py": "a daemon that stops has little time",

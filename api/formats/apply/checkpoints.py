@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -11,6 +10,7 @@ from msgspec.structs import replace
 from api.formats.apply.changes import Planned, name_old_versions, plan_changes, plan_deletions
 from api.formats.apply.stages import FirstStage, Stage
 from api.formats.apply.wanted import HOOK, Wanted
+from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
 from consensus.commands import SetStackCheckpoint
@@ -56,7 +56,7 @@ def make_checkpoint(
 
 
 def make_id() -> str:
-    return secrets.token_hex(8)
+    return RANDOM.randbytes(8).hex()
 
 
 def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None) -> SetStackCheckpoint | None:

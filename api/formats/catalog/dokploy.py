@@ -6,7 +6,6 @@ Source: ``packages/server/src/templates`` in Dokploy/dokploy.
 from __future__ import annotations
 
 import re
-import secrets
 import tomllib
 import uuid
 from collections.abc import Callable, Iterator, Mapping
@@ -34,6 +33,7 @@ from api.formats.catalog.values import (
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.stored_variables import write_variables
+from api.repeatable import RANDOM
 from consensus.model.expansion import Allowance, check_depth
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
@@ -247,13 +247,13 @@ class _Filler:
             make_token = partial(make_hex, 2 * int(argument)) if is_size else self._prepare_token(argument, depth)
             return values.generate(name(), make_token)
         if helper == "uuid":
-            return values.generate(name(), lambda: str(uuid.uuid4()))
+            return values.generate(name(), lambda: str(uuid.UUID(bytes=RANDOM.randbytes(16), version=4)))
         if kind in ("timestamps", "timestampms") and argument:
             return str(_parse_time(argument) * (1 if kind == "timestamps" else 1000))
         plain: Mapping[str, Callable[[], str]] = {
             "timestamps": lambda: str(int(values.now_s)),
             **dict.fromkeys(("timestamp", "timestampms"), lambda: str(int(values.now_s * 1000))),
-            "randomPort": lambda: str(20000 + secrets.randbelow(10000)),
+            "randomPort": lambda: str(RANDOM.randrange(20000, 30000)),
             "username": partial(make_user, 12),
             # Dokploy makes one up at a real provider, where a stranger may get the mail that resets the password.
             "email": lambda: f"admin@{values.domain or 'example.com'}",

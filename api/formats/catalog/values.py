@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import hmac
 import re
-import secrets
 import string
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 import msgspec
 
 from api.formats.catalog.model import TemplateVariable
+from api.repeatable import RANDOM, branch
 from consensus.model.secret_references import PREFIX, SHORTEST, expand
 
 LETTERS = string.ascii_letters + string.digits
@@ -70,7 +70,8 @@ class Values:
         """Return the text for a variable whose first value `make` returns."""
         self.variables[name] = TemplateVariable(name=name, is_generated=True, is_secret=is_secret)
         known = self._find(name, is_secret)
-        return self._keep(name, make(), is_secret) if known is None else known
+        with branch(f"{self.stack}/{name}"):
+            return self._keep(name, make(), is_secret) if known is None else known
 
     def choose(self, name: str, default: str, *, is_required: bool = False) -> str:
         """Return the text for a setting. A required one that has no value gets a placeholder: see `missing`."""
@@ -131,16 +132,16 @@ def _make_key(name: str) -> str:
 
 
 def make_text(length: int, alphabet: str = LETTERS) -> str:
-    return "".join(secrets.choice(alphabet) for _ in range(length))
+    return "".join(RANDOM.choice(alphabet) for _ in range(length))
 
 
 def make_user(length: int, alphabet: str = LOWERCASE) -> str:
     """Return a random name that begins with a letter, as databases and Linux want it."""
-    return secrets.choice(string.ascii_lowercase) + make_text(length - 1, alphabet)
+    return RANDOM.choice(string.ascii_lowercase) + make_text(length - 1, alphabet)
 
 
 def make_base64(size: int) -> str:
-    return base64.b64encode(secrets.token_bytes(size)).decode()
+    return base64.b64encode(RANDOM.randbytes(size)).decode()
 
 
 def make_hex(length: int) -> str:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply.origin import ONCE_TTL_S
 from consensus.encoding.digest import digest_row
 from consensus.log.entry import CommandId, Entry, encode
-from consensus.model.origin import Guard, Once, Origin
+from consensus.model.origin import ONCE_TTL_S, Guard, Once, Origin
 from consensus.outcomes import AnyOutcome, Batched, Deployed, Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, spec

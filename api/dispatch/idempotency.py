@@ -1,0 +1,319 @@
+"""Gives a retry with the same Idempotency-Key the first successful response, at any node.
+
+The log applies only one command for a key (consensus/apply/origin.py). The response exists only after that commit, and
+is replicated a moment later. If its node dies in between, the node of the retry rebuilds it: the handler runs on the
+states before and after the commit, with the same random values, and gets the recorded outcome instead of proposing.
+
+A handler with effects outside the log must not run twice, so its node claims the key first.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+
+import msgspec
+import structlog
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api import repeatable
+from api.dispatch.attempt import Attempt
+from api.dispatch.call import INLINE_BODY_BYTES, Call
+from api.dispatch.request_context import OTHER_REQUEST, RequestContext, make_context, open_context, seal_context
+from api.http.errors import (
+    Conflict,
+    NotFound,
+    PermissionDenied,
+    RateLimited,
+    ResponseLost,
+    Timeout,
+    Unavailable,
+    translate,
+)
+from api.http.responses import Raw, Response, Stream, encode_response
+from api.resources.effects import Effects, classify_effects
+from api.resources.route import Route
+from consensus.commands import ClaimRequest
+from consensus.log.errors import ConsensusError
+from consensus.log.features import STORED_RESPONSES
+from consensus.model.origin import OnceRecord, StoredResponse, find_unexpired, scope_key
+from consensus.outcomes import Refusal
+from consensus.store.state import State
+
+log = structlog.get_logger()
+
+REPLAYED = "Idempotency-Replayed"
+MAX_STORED_BYTES = 256 * 1024
+RESPONSE_WAIT_S = 1.0
+"""How long a retry waits for the response to a committed command before it rebuilds it."""
+CLAIM_WAIT_S = 20.0
+"""How long a retry waits for an attempt at another node; less than the timeout of the clients."""
+LEADER_WAIT_S = 2.0
+
+
+class _DryRun(Struct, frozen=True):
+    dry_run: bool = False
+
+
+def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
+    """Return whether a request is a `KeyedWrite`. Until all nodes store responses, only the log checks keys."""
+    return (
+        "idempotency-key" in headers
+        and classify_effects(route) is not Effects.UNTRACKED
+        and state.feature_level >= STORED_RESPONSES
+    )
+
+
+class KeyedWrite:
+    """A write with an Idempotency-Key, from a user who may perform the operation in some namespace.
+
+    Args:
+        authorise: resolves the path of `call` in its state and checks the permission there. A replay does without it,
+            because the first request may have deleted what the path names.
+        handle: runs the handler.
+    """
+
+    def __init__(
+        self, call: Call, authorise: Callable[[], None], handle: Callable[[], Awaitable[Response | Raw | Stream]]
+    ) -> None:
+        self.is_replayed = False
+        self._call, self._authorise, self._handle = call, authorise, handle
+        self._deps, self._store = call.deps, call.services.responses
+        self._key = scope_key(call.identity.user_id, call.idempotency_key or "")
+        self._is_external = classify_effects(call.route) is Effects.EXTERNAL
+        self._fingerprint = ""
+        self._upload = None
+        if call.route.upload:
+            call.pieces = self._upload = _HashedUpload(call.pieces)
+
+    async def respond(self) -> Raw:
+        """Return the first successful response. Raises ApiError, and whatever the handler raises."""
+        self._fingerprint = await self._call.compute_fingerprint()
+        async with self._store.lock(self._key):
+            while (response := await self._try()) is None:
+                await trio.lowlevel.checkpoint()
+        return response
+
+    async def _try(self) -> Raw | None:
+        """Return the response, or None if another attempt has got ahead of this one."""
+        self._call.attempt = None
+        row, committed = self._store.find(self._key), self._find_commit()
+        if row is not None:
+            first = self._open(row.sealed)
+            if not row.is_claim:
+                return await self._replay(first)
+            if self._is_held(row):
+                await self._wait_for_holder(row)
+                return None
+            if committed is not None and not self._store.is_released(row):
+                raise ResponseLost(f"node {row.node_id} stopped before it responded, and may not have finished")
+        if committed is not None and not committed.context:
+            # The first request came before the upgrade to stored responses.
+            self._authorise()
+            return await self._run_handler()
+        if committed is not None:
+            first = self._open(committed.context)
+            if not self._is_external:
+                return None if await self._wait_for_row(row) else await self._rebuild(first, committed)
+        self._authorise()
+        if await self._is_dry_run():
+            return await self._run_handler()
+        context = make_context(self._call, self._fingerprint)
+        attempt = self._call.attempt = Attempt(seal_context(self._deps, context))
+        return await (self._run_claimed(context, attempt, row) if self._is_external else self._run(context, attempt))
+
+    async def _run(self, context: RequestContext, attempt: Attempt) -> Raw | None:
+        try:
+            with repeatable.seeded(context.seed):
+                response = await self._run_handler()
+        except Exception as error:
+            # A commit by another attempt can make the handler fail in any way.
+            if self._is_overtaken(attempt):
+                return None
+            failure = translate(error)
+            if isinstance(failure, Conflict | NotFound):
+                await self._confirm_state()
+                if self._is_overtaken(attempt):
+                    return None
+            raise failure from error
+        if self._is_overtaken(attempt):
+            return None
+        if not attempt.is_final:
+            return response
+        has_committed = self._find_commit() is not None
+        row = await self._make_row(context, response)
+        if has_committed:
+            self._store.enqueue(row)
+            return response
+        # Nothing had to change, so no other node knows the key yet.
+        outcome = (await self._deps.proposer.propose(ClaimRequest(row))).outcome
+        return None if isinstance(outcome, Refusal) and self._is_overtaken(attempt) else response
+
+    async def _run_claimed(
+        self, context: RequestContext, attempt: Attempt, abandoned: StoredResponse | None
+    ) -> Raw | None:
+        node_id = self._deps.cluster.node_id
+        claim = StoredResponse(
+            key=self._key,
+            time_s=self._deps.now_s(),
+            sealed=attempt.context,
+            node_id=node_id,
+            boot_id=self._find_boot_id(node_id),
+        )
+        row = claim
+        try:
+            if not await self._claim(claim, abandoned):
+                return None
+            response = await self._run_handler()
+            row = await self._make_row(context, response)
+        finally:
+            self._store.enqueue(row)
+        if self._deps.cluster.leader_id is not None:
+            with trio.move_on_after(RESPONSE_WAIT_S):
+                await self._store.flush()
+        return response
+
+    async def _claim(self, claim: StoredResponse, abandoned: StoredResponse | None) -> bool:
+        """Return whether the handler may run. It may if the log is unavailable, which pruning images can repair."""
+        if self._deps.cluster.leader_id is None and abandoned is None:
+            return True
+        try:
+            committed = await self._deps.proposer.propose(ClaimRequest(claim, abandoned), timeout_s=LEADER_WAIT_S)
+        except ConsensusError as error:
+            if abandoned is not None:
+                raise
+            log.warning("idempotency_key_not_claimed", operation=self._call.route.name, error=str(error))
+            return True
+        if isinstance(committed.outcome, Refusal) and self._store.find(self._key) == abandoned:
+            raise Unavailable(committed.outcome.message)
+        return not isinstance(committed.outcome, Refusal)
+
+    async def _replay(self, first: RequestContext) -> Raw:
+        if self._upload is not None and await self._upload.finish() != first.upload_digest:
+            raise Conflict(OTHER_REQUEST)
+        if first.response is None:
+            raise ResponseLost("it was too large to store")
+        self.is_replayed = True
+        return first.response
+
+    async def _rebuild(self, first: RequestContext, committed: OnceRecord) -> Raw:
+        transition = self._deps.replica.unanswered.find(self._key)
+        # A plan against the current state would report that nothing has changed.
+        if transition is None and not self._call.route.replicated:
+            raise ResponseLost("this node no longer has the state from which to rebuild it")
+        attempt = self._call.attempt = Attempt(committed.context, committed, transition)
+        self._call.image_warnings.clear()
+        try:
+            self._authorise()
+            with repeatable.seeded(first.seed):
+                response = await self._run_handler()
+        except Exception as error:
+            failure = translate(error)
+            if isinstance(failure, Unavailable | Timeout | RateLimited | ResponseLost):
+                raise failure from error
+            raise ResponseLost(f"it cannot be rebuilt ({failure.message})") from error
+        if transition is not None and not attempt.is_past_commit:
+            raise ResponseLost("the request now leads to another plan")
+        self._store.enqueue(await self._make_row(first, response))
+        self.is_replayed = True
+        return response
+
+    async def _run_handler(self) -> Raw:
+        result = await self._handle()
+        if isinstance(result, Stream):
+            raise TypeError(f"{self._call.route.name} returns a stream, so it belongs in IGNORING_KEYS")
+        return encode_response(result) if isinstance(result, Response) else result
+
+    async def _make_row(self, context: RequestContext, response: Raw) -> StoredResponse:
+        digest = b"" if self._upload is None else await self._upload.finish()
+        context = replace(context, seed=b"", upload_digest=digest, response=response)
+        if len(response.body) > INLINE_BODY_BYTES:
+            sealed = await trio.to_thread.run_sync(seal_context, self._deps, context)
+        else:
+            sealed = seal_context(self._deps, context)
+        if len(sealed) > MAX_STORED_BYTES:
+            sealed = seal_context(self._deps, replace(context, response=None))
+        return StoredResponse(key=self._key, time_s=self._deps.now_s(), sealed=sealed)
+
+    def _open(self, sealed: bytes) -> RequestContext:
+        try:
+            return open_context(self._call, sealed, self._fingerprint)
+        except PermissionDenied as error:
+            self._call.note(error.message, outcome=error.code)
+            raise
+
+    def _find_commit(self) -> OnceRecord | None:
+        return find_unexpired(self._deps.replica.state.once, self._key, self._deps.now_s())
+
+    def _is_overtaken(self, attempt: Attempt) -> bool:
+        committed = self._find_commit()
+        is_foreign = committed is not None and committed.context != attempt.context
+        return is_foreign or self._store.find(self._key) is not None
+
+    async def _is_dry_run(self) -> bool:
+        call = self._call
+        if call.query.boolean("dry_run"):
+            return True
+        if "dry_run" not in getattr(call.route.body, "__struct_fields__", ()):
+            return False
+        try:
+            return msgspec.json.decode(await call.read_raw_body(), type=_DryRun).dry_run
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return False  # The handler reports what is wrong with the body.
+
+    async def _confirm_state(self) -> None:
+        """Raise Unavailable if this node may have missed the first attempt, which a refusal would report as failed."""
+        with trio.move_on_after(LEADER_WAIT_S):
+            await self._deps.cluster.read_barrier()
+            return
+        raise Unavailable("no leader confirms that this node is up to date")
+
+    def _find_boot_id(self, node_id: str) -> str:
+        node = self._deps.replica.state.nodes.get(node_id)
+        return "" if node is None else node.boot_id
+
+    def _is_held(self, claim: StoredResponse) -> bool:
+        """Return whether another node may still run the request. At this node, the lock rules that out."""
+        if claim.node_id == self._deps.cluster.node_id or claim.boot_id != self._find_boot_id(claim.node_id):
+            return False
+        member = self._deps.cluster.members().get(claim.node_id)
+        return member is not None and member.state in ("alive", "suspect")
+
+    async def _wait_for_holder(self, claim: StoredResponse) -> None:
+        with trio.move_on_after(CLAIM_WAIT_S):
+            while self._is_held(claim):
+                if await self._wait_for_row(claim):
+                    break
+            return
+        raise Unavailable(f"the first request with this Idempotency-Key is still running at node {claim.node_id}")
+
+    async def _wait_for_row(self, seen: StoredResponse | None) -> bool:
+        """Return whether the key's row changes within `RESPONSE_WAIT_S`."""
+        with trio.move_on_after(RESPONSE_WAIT_S):
+            await self._deps.replica.watch.wait_until(lambda: self._store.find(self._key) != seen)
+            return True
+        return False
+
+
+class _HashedUpload:
+    """Passes on the pieces of an upload, and computes their digest."""
+
+    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces = pieces
+        self._hash = hashlib.blake2b(digest_size=16)
+
+    def __aiter__(self) -> _HashedUpload:
+        return self
+
+    async def __anext__(self) -> bytes:
+        piece = await anext(self._pieces)
+        self._hash.update(piece)
+        return piece
+
+    async def finish(self) -> bytes:
+        """Read the remaining pieces, and return the digest of all."""
+        async for _ in self:
+            pass
+        return self._hash.digest()

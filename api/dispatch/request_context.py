@@ -1,0 +1,121 @@
+"""What is stored about a request with an Idempotency-Key, its encryption, and who may get its response again."""
+
+from __future__ import annotations
+
+import secrets
+import zlib
+from functools import reduce
+from operator import and_
+
+import msgspec
+from msgspec import Struct
+from nacl.exceptions import CryptoError
+
+from api.deps import Deps
+from api.dispatch.call import Call
+from api.http.errors import Conflict, PermissionDenied, Unavailable
+from api.http.responses import Raw
+from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.rights.grants import Grant
+from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.store.tables import find_namespace
+
+OTHER_REQUEST = "the Idempotency-Key was used for another request"
+_ISSUE_CREDENTIALS = ("/auth/", "/cluster/token", "/cluster/join-tokens", "/batch")
+"""Prefixes of the routes whose responses may hold credentials, which could outlive those of the retry."""
+_MANAGE_TENANT = Need(Access.ADMIN, "apps:update")
+
+
+class RequestContext(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A request and its sender. Later versions must be able to decode it.
+
+    Attributes:
+        seed: of the request's random values (api/repeatable.py).
+        namespace: the only one that the request concerns, if its path says so.
+        upload_digest: of a streamed body, which the fingerprint cannot cover.
+        response: None until the request has succeeded, and if the response is too large to store.
+    """
+
+    fingerprint: str
+    query: dict[str, str] = {}
+    seed: bytes = b""
+    grants: tuple[Grant, ...] = ()
+    namespace: str | None = None
+    key_id: str | None = None
+    session_id: str = ""
+    credentials_version: int = 0
+    run_id: str = ""
+    upload_digest: bytes = b""
+    response: Raw | None = None
+
+
+def make_context(call: Call, fingerprint: str) -> RequestContext:
+    """Describe an authorised request."""
+    identity, place = call.identity, call.route.place
+    namespace = call.path.get("stack_name")
+    if place is not None and call.path[place.variable] in getattr(call.state, place.table):
+        namespace = find_namespace(call.state, place.table, call.path[place.variable])
+    return RequestContext(
+        fingerprint=fingerprint,
+        query=call.query.values,
+        seed=secrets.token_bytes(32),
+        grants=identity.grants,
+        namespace=namespace,
+        key_id=identity.key_id,
+        session_id=identity.session_id,
+        credentials_version=identity.credentials_version,
+        run_id="" if identity.run is None else identity.run.id,
+    )
+
+
+def seal_context(deps: Deps, context: RequestContext) -> bytes:
+    return deps.seal(zlib.compress(msgspec.msgpack.encode(context)))
+
+
+def open_context(call: Call, sealed: bytes, fingerprint: str) -> RequestContext:
+    """Return the context of the first request with the key of `call`.
+
+    Raises:
+        Conflict: `call` is another request, or needs the credentials of the first one.
+        PermissionDenied: its sender lacks permissions that the first request had.
+        Unavailable: this node cannot decrypt the context.
+    """
+    try:
+        first = msgspec.msgpack.decode(zlib.decompress(call.deps.unseal(sealed)), type=RequestContext)
+    except CryptoError:
+        raise Unavailable("this node lacks the key that encrypts the stored response; try another node") from None
+    if (first.fingerprint, first.query) != (fingerprint, call.query.values):
+        raise Conflict(OTHER_REQUEST)
+    if not _has_credentials(call, first):
+        raise Conflict("the Idempotency-Key was used with other credentials, and only they get the response")
+    if (lost := _find_lost_permission(call, first)) is not None:
+        raise PermissionDenied(
+            f"the first request with this Idempotency-Key had permission {lost.permission}, which this one lacks"
+        )
+    return first
+
+
+def _has_credentials(call: Call, first: RequestContext) -> bool:
+    identity = call.identity
+    if identity.run is not None and identity.run.id != first.run_id:
+        return False
+    if not call.route.path.startswith(_ISSUE_CREDENTIALS):
+        return True
+    if identity.key_id is not None or first.key_id is not None:
+        return identity.key_id == first.key_id
+    # Confirming a second factor changes the version, and keeps the session.
+    is_same_session = bool(first.session_id) and identity.session_id == first.session_id
+    return is_same_session or identity.credentials_version == first.credentials_version
+
+
+def _find_lost_permission(call: Call, first: RequestContext) -> Need | None:
+    """Compare all permissions, because a handler may have checked any of them, and a replay does not run it."""
+    if call.identity.grants == first.grants:
+        return None
+    scope = EVERYWHERE if first.namespace is None else Reach(frozenset({first.namespace}))
+    for need in (call.route.need, *call.services.table.needs, SEE_ENV, _MANAGE_TENANT):
+        before = reduce(and_, (grant.reach(need) for grant in first.grants), scope)
+        now = reduce(and_, (grant.reach(need) for grant in call.identity.grants))
+        if not now.includes(before):
+            return need
+    return None

@@ -1,0 +1,94 @@
+"""Replicates the responses of requests with an Idempotency-Key, in batches, so that a write waits for one commit."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import structlog
+import trio
+
+from api.deps import Deps
+from consensus.commands import StoreResponses
+from consensus.log.errors import ConsensusError
+from consensus.model.origin import StoredResponse, find_unexpired
+from consensus.outcomes import Refusal
+
+log = structlog.get_logger()
+
+PAUSE_S = 0.2
+MAX_WAITING = 1024
+BATCH_BYTES = 64 * 1024
+
+
+class ResponseStore:
+    """The cluster's stored responses, and those of this node that `run` has yet to propose."""
+
+    def __init__(self, deps: Deps) -> None:
+        self._deps = deps
+        self._waiting: dict[str, StoredResponse] = {}
+        self._running: dict[str, trio.Event] = {}
+        self._news = trio.Event()
+
+    @asynccontextmanager
+    async def lock(self, key: str) -> AsyncIterator[None]:
+        """Run this node's requests with the same key one after the other."""
+        while key in self._running:
+            await self._running[key].wait()
+        self._running[key] = trio.Event()
+        try:
+            yield
+        finally:
+            self._running.pop(key).set()
+
+    def find(self, key: str) -> StoredResponse | None:
+        """Return the response for `key`, or else its claim."""
+        now_s = self._deps.now_s()
+        stored = find_unexpired(self._deps.replica.state.responses, key, now_s)
+        own = find_unexpired(self._waiting, key, now_s)
+        return own if own is not None and not own.is_claim and (stored is None or stored.is_claim) else stored
+
+    def is_released(self, claim: StoredResponse) -> bool:
+        return self._waiting.get(claim.key) == claim
+
+    def enqueue(self, row: StoredResponse) -> None:
+        """Store a response soon, or release a claim."""
+        if len(self._waiting) >= MAX_WAITING:
+            del self._waiting[next(iter(self._waiting))]
+            log.warning("stored_response_dropped")
+        self._waiting[row.key] = row
+        self._news.set()
+
+    async def _commit(self, rows: list[StoredResponse]) -> None:
+        command = StoreResponses(
+            responses=tuple(row for row in rows if not row.is_claim),
+            released=tuple(row for row in rows if row.is_claim),
+        )
+        outcome = (await self._deps.proposer.propose(command)).outcome
+        for row in rows:
+            if self._waiting.get(row.key) is row:
+                del self._waiting[row.key]
+        if isinstance(outcome, Refusal):
+            self._deps.contain("the stored responses", ValueError(outcome.message))
+
+    async def run(self) -> None:
+        while True:
+            await self._news.wait()
+            await trio.sleep(PAUSE_S)
+            await self.flush()
+            if not self._waiting:
+                self._news = trio.Event()
+
+    async def flush(self) -> None:
+        """Propose the rows that wait now. If the cluster cannot commit them, they wait for the next call."""
+        rows = list(self._waiting.values())
+        while rows:
+            batch, size = [], 0
+            while rows and size < BATCH_BYTES:
+                batch.append(rows.pop())
+                size += len(batch[-1].sealed)
+            try:
+                await self._commit(batch)
+            except ConsensusError as error:
+                log.info("stored_responses_wait", responses=len(self._waiting), error=str(error))
+                return

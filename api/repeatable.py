@@ -1,0 +1,49 @@
+"""Random values that are the same when a lost response is rebuilt (dispatch/idempotency.py).
+
+A write handler takes the ids and secrets that appear in its response from `RANDOM`. Never use it for a cipher's nonce.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import itertools
+import random
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+
+_stream: ContextVar[tuple[bytes, Iterator[int]] | None] = ContextVar("repeatable", default=None)
+
+
+class _RepeatableRandom(random.SystemRandom):
+    """Derives bytes, integers and choices from the request's secret seed. Without one, it is the system's generator."""
+
+    def randbytes(self, n: int) -> bytes:
+        stream = _stream.get()
+        if stream is None:
+            return super().randbytes(n)
+        seed, counter = stream
+        return hashlib.shake_256(seed + next(counter).to_bytes(8, "big")).digest(n)
+
+    def getrandbits(self, k: int) -> int:
+        return int.from_bytes(self.randbytes((k + 7) // 8), "big") >> (-k % 8)
+
+
+RANDOM = _RepeatableRandom()
+
+
+@contextmanager
+def seeded(seed: bytes) -> Iterator[None]:
+    """Derive the values of `RANDOM` from `seed`, in this task and in the tasks and threads that it starts."""
+    token = _stream.set((seed, itertools.count()))
+    try:
+        yield
+    finally:
+        _stream.reset(token)
+
+
+def branch(name: str) -> AbstractContextManager[None]:
+    """Make the values depend on `name` instead of on how many were drawn before, which a cache may change."""
+    stream = _stream.get()
+    return nullcontext() if stream is None else seeded(hmac.digest(stream[0], name.encode(), "sha256"))

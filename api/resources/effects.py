@@ -1,0 +1,38 @@
+"""Where a route has its effects, which decides how it is retried with an Idempotency-Key."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Any
+
+from api.resources.route import Route
+from consensus.rights.access import Access
+
+IGNORING_KEYS = frozenset(
+    {
+        "POST /graphql",
+        "POST /helm/charts/fetch",
+        "POST /helm/templates",
+        "POST /images/build",
+        "POST /images/check-login",
+        "POST /stacks/{stack_name}/compose",
+    }
+)
+"""Queries that are sent by POST, and the build, whose response is a stream."""
+_ONLY_PROPOSING = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
+"""Prefixes of routes that are not `replicated` only because they make a batch of their own."""
+
+
+class Effects(Enum):
+    UNTRACKED = auto()
+    """The key is ignored: nothing changes, there is no user to own the key, or the response cannot be stored."""
+    LOG = auto()
+    """The handler proposes at most one command and does nothing else, so it can safely run twice."""
+    EXTERNAL = auto()
+    """The handler acts on nodes or other systems, or in several steps."""
+
+
+def classify_effects(route: Route[Any]) -> Effects:
+    if route.reads or route.access is Access.PUBLIC or route.name in IGNORING_KEYS:
+        return Effects.UNTRACKED
+    return Effects.LOG if route.replicated or route.path.startswith(_ONLY_PROPOSING) else Effects.EXTERNAL

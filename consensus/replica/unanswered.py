@@ -1,0 +1,47 @@
+"""The states around the commands whose responses are not stored yet.
+
+If a node dies between a commit and its response, any other node rebuilds the response from them. They are only in
+memory and share their unchanged rows with the current state. A restarted node gets them again from its log.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.apply.draft import Draft
+from consensus.commands import StoreResponses
+from consensus.log.entry import Entry
+from consensus.model.origin import scope_key
+from consensus.store.state import State
+
+MAX_KEPT = 512
+KEPT_S = 900.0
+
+
+class Transition(Struct, frozen=True):
+    before: State
+    after: State
+    time_s: float
+
+
+class Unanswered:
+    """Transitions by scoped idempotency key. Normally each is dropped within a second, when its response arrives."""
+
+    def __init__(self) -> None:
+        self._kept: dict[str, Transition] = {}
+
+    def find(self, key: str) -> Transition | None:
+        return self._kept.get(key)
+
+    def track(self, entry: Entry, draft: Draft) -> None:
+        """Take note of an applied entry."""
+        kept, origin = self._kept, entry.origin
+        if origin is not None and origin.once is not None and origin.once.context:
+            key = scope_key(origin.user_id, origin.once.key)
+            if ("once", key) in draft.written:
+                kept[key] = Transition(draft.before, draft.state, entry.time_s)
+        elif isinstance(entry.command, StoreResponses):
+            for row in entry.command.responses:
+                kept.pop(row.key, None)
+        while kept and (len(kept) > MAX_KEPT or abs(entry.time_s - next(iter(kept.values())).time_s) > KEPT_S):
+            del kept[next(iter(kept))]
