@@ -7,11 +7,13 @@ asks only if this node has entries that it has not applied yet, and once more be
 from __future__ import annotations
 
 import math
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import trio
 
 from api.deps import Deps
+from api.http.errors import NotFound
 from consensus.log.errors import Unavailable
 from consensus.store.state import State
 
@@ -26,7 +28,7 @@ PAUSE_S = 0.05
 class CatchUp:
     """The one place where the API waits for its replica. Concurrent requests share a call to the leader.
 
-    If no leader responds in time, the request goes on with the replica as it is.
+    If no leader responds in time, the request goes on with the replica as it is, and `is_stale` says so.
     """
 
     def __init__(self, deps: Deps) -> None:
@@ -34,7 +36,26 @@ class CatchUp:
         self._replica = deps.replica
         self._lock = trio.Lock()
         self._begun = self._done = 0
-        self._next_check_s = self._rests_until_s = -math.inf
+        self._next_check_s = self._rests_until_s = self._failed_at_s = -math.inf
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether this node has no leader, or has just failed to catch up and has not recovered since."""
+        cluster = self._cluster
+        if cluster.leader_id is None:
+            return True
+        age_s = trio.current_time() - self._failed_at_s
+        return age_s <= REST_S and (cluster.is_behind or (cluster.last_leader_contact_s or 0.0) > age_s)
+
+    @contextmanager
+    def mark_unconfirmed(self) -> Iterator[None]:
+        """Add to the message of a NotFound that it comes from a stale replica, if it does."""
+        try:
+            yield
+        except NotFound as error:
+            if not self.is_stale:
+                raise
+            raise NotFound(f"{error.message} (unconfirmed: this node's state may be stale)") from error
 
     async def prepare_read(self) -> None:
         """Wait for the entries that this node has received and not yet applied."""
@@ -66,8 +87,12 @@ class CatchUp:
             async with self._lock:
                 if self._done < needed:
                     self._begun += 1
-                    with suppress(Unavailable):
+                    try:
                         await self._cluster.catch_up()
+                        self._failed_at_s = -math.inf
+                    except Unavailable:
+                        self._failed_at_s = trio.current_time()
                     self._done = self._begun
             return
-        self._rests_until_s = trio.current_time() + REST_S
+        self._failed_at_s = trio.current_time()
+        self._rests_until_s = self._failed_at_s + REST_S

@@ -17,8 +17,10 @@ HOUR_S = 3600.0
 KEY_BUDGETS_PER_USER = 10
 """All API keys of a user together get this many budgets, so that making keys is no way around the limit."""
 FREE_READER = "hivemind-client"
-"""The User-Agent of the command line and of the Python client, whose reads count for no hourly limit. The dashboard
-reads through a WebSocket, which is free as well."""
+"""The User-Agent of the command line and of the bundled clients, whose reads and WebSockets count for no hourly limit.
+The dashboard reads through a WebSocket, which is free as well."""
+CLIENT_BUDGETS_PER_ADDRESS = 30
+"""Once authenticated, these requests get this many budgets of an address. One waiting command uses most of one."""
 Use = Literal["reads", "writes", "WebSockets"]
 
 
@@ -30,7 +32,9 @@ class RateLimits:
     """Counts requests. A limit that is None in the settings is not enforced."""
 
     def __init__(self, settings: Settings) -> None:
-        self._per_ip = _make_window(settings.requests_per_ip_per_minute, MINUTE_S)
+        per_minute = settings.requests_per_ip_per_minute
+        self._per_ip = _make_window(per_minute, MINUTE_S)
+        self._per_client_ip = _make_window(per_minute and per_minute * CLIENT_BUDGETS_PER_ADDRESS, MINUTE_S)
         per_hour = settings.requests_per_user_per_hour
         self._per_user = _make_window(per_hour, HOUR_S)
         self._per_key = _make_window(per_hour, HOUR_S)
@@ -38,6 +42,13 @@ class RateLimits:
 
     def charge_address(self, address: str, use: Use, now_s: float, *, cost: int = 1) -> Budget | None:
         return None if self._per_ip is None else self._per_ip.spend(f"{use} {address}", now_s, cost=cost)
+
+    def move_to_client_budget(self, address: str, use: Use, now_s: float, *, cost: int) -> Budget | None:
+        """Count a request that `charge_address` has counted against the larger budget of bundled clients instead."""
+        if self._per_ip is None or self._per_client_ip is None:
+            return None
+        self._per_ip.refund(f"{use} {address}", cost)
+        return self._per_client_ip.spend(f"{use} {address}", now_s, cost=cost)
 
     def charge_identity(self, identity: Identity, use: Use, now_s: float, *, cost: int = 1) -> Budget | None:
         """Count a request against the budget of its API key or, without one, against the budget of its user."""

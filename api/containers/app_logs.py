@@ -9,6 +9,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.containers.log_cursor import Notice
 from consensus.model.run import Run
 from consensus.model.task import Task, TaskState
 from consensus.replica.state_machine import StateMachine
@@ -186,7 +187,7 @@ class _Reader:
         except GatewayError as error:
             if last_s is not None and isinstance(error, ContainerGone):
                 return last_s  # its log was read before the container was removed
-            notice = LogLine(
+            notice = Notice(
                 "stderr", self._now_s, f"cannot read the log of this container: {error}".encode(), source=source
             )
             await send.send([notice])

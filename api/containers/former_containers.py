@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.containers.each_node import ask_nodes
+from api.containers.log_cursor import Notice
 from api.dispatch.call import Call
 from consensus.model.task import Task
 from runtime.container_access import LogLine
@@ -27,7 +28,7 @@ async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[lis
         tasks += [former.task for each in found.values() for former in each if former.task.id not in call.state.tasks]
         silent.update({problem.node_id: problem.message for problem in problems})
     notices = [
-        LogLine("stderr", call.now_s, f"[hivemind: the removed containers of {node_id} are missing: {why}]".encode())
+        Notice("stderr", call.now_s, f"[hivemind: the removed containers of {node_id} are missing: {why}]".encode())
         for node_id, why in silent.items()
     ]
     return sorted(tasks, key=lambda task: (task.created_at_s, task.id)), notices

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from operator import attrgetter
@@ -12,14 +13,25 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.containers.log_cursor import LogCursor, Notice, Position
+from api.deps import ClusterView
 from api.http.closing import Closing
+from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
 from consensus.encoding.timestamp import format_utc
 from runtime.container_access import LogLine
 
 MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
 """stdout and stderr in one stream of frames: Docker Engine API, "Attach to a container", stream format."""
-_STREAM_NUMBERS = {"stdout": b"\1\0\0\0", "stderr": b"\2\0\0\0"}
+_STREAM_NUMBERS = {"stdout": b"\1\0\0\0", "stderr": b"\2\0\0\0", "cursor": b"\4\0\0\0"}
+_NO_LEADER = b"[hivemind: this node has no leader, so this log may be incomplete]"
+
+
+class _Progress(Struct, frozen=True, omit_defaults=True):
+    """The payload of a cursor frame. It confirms the frames before it; `end` says that the log is complete."""
+
+    cursor: dict[str, Position]
+    end: bool = False
 
 
 class _LogEvent(Struct, frozen=True, omit_defaults=True):
@@ -92,6 +104,9 @@ class LogBody:
     """A streamed log. It ends with `lines`, when the server shuts down, and when the client's credentials end.
 
     `still_allowed` is called every `check_s`. While there are no lines, a heartbeat is sent at the same interval.
+
+    When the node loses its leader, the stream of a client with a `cursor` ends, to be resumed at another node. Other
+    clients get a notice and keep their stream, because logs are needed most during an outage.
     """
 
     def __init__(
@@ -99,13 +114,19 @@ class LogBody:
         lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
         form: LogForm,
         closing: Closing,
+        cluster: ClusterView,
         *,
         check_s: float,
         still_allowed: Callable[[], bool],
+        cursor: LogCursor | None = None,
     ) -> None:
         self._lines = lines
         self._form = form
         self._closing = closing
+        self._cluster = cluster
+        self._cursor = cursor
+        self._was_cut_off = cursor is not None and is_cut_off(cluster)
+        self._has_begun = self._has_ended = False
         self._check_s = check_s
         self._still_allowed = still_allowed
         self._checked_s = trio.current_time()
@@ -126,17 +147,48 @@ class LogBody:
     async def __anext__(self) -> bytes:
         if self._iterator is None:
             raise RuntimeError("enter the body before reading it")
-        while True:
+        if self._cursor is not None and not self._has_begun:
+            self._has_begun = True
+            return self._encode_progress()
+        heartbeat_at_s = trio.current_time() + self._check_s
+        while not self._has_ended:
+            was_cut_off, self._was_cut_off = self._was_cut_off, is_cut_off(self._cluster)
+            if self._was_cut_off and not was_cut_off:
+                if self._cursor is not None:
+                    break
+                return self._encode_notice()
             lines: list[LogLine] = []
-            with self._closing.wait_scope(self._check_s):
-                lines = await anext(self._iterator)
+            wait_s = min(heartbeat_at_s - trio.current_time(), compute_next_check_s(self._cluster))
+            try:
+                with self._closing.wait_scope(wait_s):
+                    lines = await anext(self._iterator)
+            except StopAsyncIteration:
+                if self._cursor is None or self._closing.closed:
+                    raise
+                self._has_ended = True
+                return self._encode_progress()
             if self._closing.closed and not lines:
-                raise StopAsyncIteration
+                break
             if trio.current_time() - self._checked_s >= self._check_s:
                 self._checked_s = trio.current_time()
                 if not self._still_allowed():
-                    raise StopAsyncIteration
+                    break
+            if self._cursor is not None:
+                lines = self._cursor.advance(lines)
             if lines:
-                return self._form.render(lines)
-            if self._form.heartbeat:
-                return self._form.heartbeat
+                return self._form.render(lines) + self._encode_progress()
+            if trio.current_time() >= heartbeat_at_s:
+                if self._form.heartbeat:
+                    return self._form.heartbeat
+                heartbeat_at_s = trio.current_time() + self._check_s
+        raise StopAsyncIteration
+
+    def _encode_notice(self) -> bytes:
+        if self._form is EVENTS:
+            return b": %b\n\n" % _NO_LEADER
+        return self._form.render([Notice("stderr", time.time(), _NO_LEADER)])
+
+    def _encode_progress(self) -> bytes:
+        if self._cursor is None:
+            return b""
+        return _encode_frame("cursor", encode(_Progress(self._cursor.take_changes(), self._has_ended)))

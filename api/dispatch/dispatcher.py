@@ -53,6 +53,7 @@ class Caller:
     def __init__(self, address: str) -> None:
         self.address = address
         self.budget: Budget | None = None
+        self.address_cost = 0
 
 
 class Dispatcher(Struct, frozen=True):
@@ -63,6 +64,14 @@ class Dispatcher(Struct, frozen=True):
     def admit(self, caller: Caller, use: Use, *, cost: int = 1) -> None:
         """Count a request against the address's rate limit, before any other check. Raises RateLimited."""
         caller.budget = self.services.limits.charge_address(caller.address, use, self.services.deps.now_s(), cost=cost)
+        enforce(caller.budget, use, "address")
+        caller.address_cost = cost
+
+    def admit_client(self, caller: Caller, use: Use) -> None:
+        """Move an authenticated request of a bundled client to the larger budget of its address. Raises RateLimited."""
+        cost, caller.address_cost = caller.address_cost, 0
+        now_s = self.services.deps.now_s()
+        caller.budget = self.services.limits.move_to_client_budget(caller.address, use, now_s, cost=cost)
         enforce(caller.budget, use, "address")
 
     def require_fit(self) -> None:
@@ -89,7 +98,7 @@ class Dispatcher(Struct, frozen=True):
         elif not route.probe:
             await self.services.catch_up.prepare_read()
         while True:
-            with suppress(_AccessChanged):
+            with suppress(_AccessChanged), self.services.catch_up.mark_unconfirmed():
                 return await self._dispatch_once(request, caller, route, path, free=free)
 
     async def _dispatch_once(
@@ -110,6 +119,8 @@ class Dispatcher(Struct, frozen=True):
             authorise_request(identity, route.name)
             if route.counted:
                 is_watching = route.reads and request.headers.get("user-agent") == FREE_READER
+                if is_watching:
+                    self.admit_client(caller, "reads")
                 cost = 0 if route.probe or free or is_watching else 1
                 self.charge(caller, identity, "reads" if route.reads else "writes", cost=cost)
             names = Names(identity, route.need, namespace or query.text(NAMESPACE.name))
@@ -184,7 +195,7 @@ class Dispatcher(Struct, frozen=True):
             return await render(await self._run_write(call), call)
         if call.query.boolean("consistent"):
             await self._confirm()
-        poll = LongPoll(call.query, call.deps.replica, self.services.closing)
+        poll = LongPoll(call.query, call.deps.replica, self.services.closing, call.deps.cluster)
         await poll.wait_for_index()
         while True:
             if poll.waits and not call.still_allowed():
@@ -236,6 +247,8 @@ class Dispatcher(Struct, frozen=True):
         deps = self.services.deps
         cluster = deps.cluster
         common = {"X-Hivemind-Leader": cluster.leader_id or "", INDEX: str(deps.replica.index)}
+        if self.services.catch_up.is_stale:
+            common["X-Hivemind-Stale"] = "true"
         contact_s = cluster.last_leader_contact_s
         if contact_s is not None:
             common["X-Hivemind-Last-Contact-Ms"] = str(round(contact_s * 1000))

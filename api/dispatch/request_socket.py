@@ -30,6 +30,7 @@ from api.dispatch.sockets import SocketRoute
 from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
 from api.http.cors import list_member_origins
 from api.http.errors import ApiError, InvalidRequest, NotFound, RateLimited, translate
+from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.request import Request
 from api.http.responses import JSON, Reply, encode, make_error_reply
 
@@ -45,6 +46,7 @@ class Greeting(Struct, frozen=True, kw_only=True):
         operations: what the user may do, as ``GET /apps``, with the namespaces, or null for everywhere.
         servers: the URLs of all nodes.
         must_enrol: whether the user must set up a second factor before anything else.
+        stale: whether the node has lost its leader, so that the page should move to another node.
     """
 
     user_id: str
@@ -55,6 +57,7 @@ class Greeting(Struct, frozen=True, kw_only=True):
     version: str
     servers: Sequence[str]
     must_enrol: bool
+    stale: bool
 
 
 class _Message(Struct, frozen=True):
@@ -131,8 +134,8 @@ class Conversation:
             if greeting != self._greeted:
                 self._greeted = greeting
                 await self._send(b'{"greeting":' + greeting + b"}")
-            closing = self._services.closing
-            with closing.wait_scope(self._services.deps.settings.heartbeat_s):
+            closing, deps = self._services.closing, self._services.deps
+            with closing.wait_scope(min(deps.settings.heartbeat_s, compute_next_check_s(deps.cluster))):
                 await trio.sleep_forever()
             if closing.closed:
                 return GOING_AWAY
@@ -155,6 +158,7 @@ class Conversation:
             version=deps.settings.version,
             servers=sorted(list_member_origins(deps.replica.state, self._scope)),
             must_enrol=identity.must_enrol,
+            stale=is_cut_off(deps.cluster),
         )
 
     def _take(self, data: str | bytes, nursery: trio.Nursery) -> None:
@@ -222,7 +226,9 @@ class Conversation:
             async with reply.body as pieces:
                 async for piece in pieces:
                     await self._send(encode({"id": request_id, "piece": decoder.decode(piece)}))
-            await self._send(encode({"id": request_id, "status": reply.status}))
+            # A stream that a shutdown has cut short stays pending, so that the page repeats it at another node.
+            if not self._services.closing.closed:
+                await self._send(encode({"id": request_id, "status": reply.status}))
             return
         head = {
             "id": request_id,

@@ -11,6 +11,7 @@ from msgspec import Struct
 from api.admission.pipeline_runs import authorise_request
 from api.auth.authenticator import bearer
 from api.auth.identity import Identity
+from api.auth.rate_limits import FREE_READER
 from api.dispatch.call import Services
 from api.dispatch.dispatcher import Caller, Dispatcher, authorise
 from api.http.hypercorn_fixes.early_answers import SEND_RAW
@@ -103,7 +104,11 @@ async def serve_socket(
     else:
         identity = await services.authenticator.identify(authorization, address)
     authorise_request(identity, route.name)
-    dispatcher.charge(caller, identity, "WebSockets")
+    if websocket.headers.get("User-Agent") == FREE_READER:
+        # `port-forward` opens a WebSocket for each connection.
+        dispatcher.admit_client(caller, "WebSockets")
+    else:
+        dispatcher.charge(caller, identity, "WebSockets")
     # The audit log gets the path without the query, which may contain the token.
     target = websocket.path.removeprefix("/api")
     names = Names(identity, route.need, query.text(NAMESPACE.name))

@@ -10,21 +10,32 @@ from types import TracebackType
 
 import trio
 
+from api.deps import ClusterView
 from api.events.feed import GAP, EventItem, Feed
 from api.http.closing import Closing
+from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
 
 
 class EventBody:
     """The body of an event stream.
 
-    The stream ends when the server shuts down, when the client is so slow that the node dropped events before sending
-    them, and when the client's credentials end: `still_allowed` is called every `heartbeat_s`.
+    The stream ends when the server shuts down or has lost its leader, when the client is so slow that the node dropped
+    events before sending them, and when the client's credentials end: `still_allowed` is called every `heartbeat_s`.
     """
 
-    def __init__(self, feed: Feed, closing: Closing, *, heartbeat_s: float, still_allowed: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        feed: Feed,
+        closing: Closing,
+        cluster: ClusterView,
+        *,
+        heartbeat_s: float,
+        still_allowed: Callable[[], bool],
+    ) -> None:
         self._feed = feed
         self._closing = closing
+        self._cluster = cluster
         self._heartbeat_s = heartbeat_s
         self._still_allowed = still_allowed
         self._checked_s = trio.current_time()
@@ -49,7 +60,11 @@ class EventBody:
             # The first chunk sends the headers, and gives the client a position to resume from.
             self._greeted = True
             return self._position()
+        # Entries whose events are filtered out wake the loop, and must not postpone the heartbeat.
+        heartbeat_at_s = trio.current_time() + self._heartbeat_s
         while True:
+            if is_cut_off(self._cluster):
+                return self._farewell("no leader")
             if trio.current_time() - self._checked_s >= self._heartbeat_s:
                 self._checked_s = trio.current_time()
                 if not self._still_allowed():
@@ -60,12 +75,13 @@ class EventBody:
                 if was_live and ready[0].type == GAP:
                     return self._farewell("too slow")
                 return b"".join(map(_frame, ready))
-            with self._closing.wait_scope(self._heartbeat_s) as waiting:
+            left_s = heartbeat_at_s - trio.current_time()
+            if left_s <= 0:
+                return b": heartbeat\n" + self._position()
+            with self._closing.wait_scope(min(left_s, compute_next_check_s(self._cluster))):
                 await self._feed.more()
             if self._closing.closed:
                 return self._farewell("going away")
-            if waiting.cancelled_caught:
-                return b": heartbeat\n" + self._position()
 
     def _position(self) -> bytes:
         """An id without data: browsers fire no event, but remember the id to resume from (WHATWG HTML, 9.2.6)."""

@@ -13,9 +13,11 @@ from typing import Protocol
 import trio
 from msgspec import Struct
 
+from api.deps import ClusterView
 from api.events.feed import EventItem, Feed
 from api.events.frames import Frames, writes
 from api.http.closing import Closing
+from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
 from consensus.model.event import Event
 
@@ -39,19 +41,21 @@ TOO_SLOW = CloseReason(
 )
 SendRaw = Callable[[bytes], Awaitable[None]]
 UNAUTHENTICATED = CloseReason(4401, "your credentials are no longer valid")
+NO_LEADER = CloseReason(4503, "this node has no leader; resume at another node")
 
 
 async def run(
     socket: Socket,
     feed: Feed,
     closing: Closing,
+    cluster: ClusterView,
     *,
     heartbeat_s: float,
     still_allowed: Callable[[], bool],
     frames: Frames | None = None,
     send_raw: SendRaw | None = None,
 ) -> None:
-    """Sends events until the server shuts down, the client is too slow, or its credentials end.
+    """Sends events until the server shuts down or loses its leader, the client is too slow, or its credentials end.
 
     `still_allowed` is called every `heartbeat_s`. The server cancels this function when the client disconnects.
     With `frames` and `send_raw`, which writes encoded frames to the connection, all clients share the encoded events,
@@ -60,7 +64,7 @@ async def run(
     sender = _Sender(socket, feed, frames, send_raw)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_discard_incoming, socket)
-        reason = await _send(sender, feed, closing, heartbeat_s, still_allowed)
+        reason = await _send(sender, feed, closing, cluster, heartbeat_s, still_allowed)
         await socket.close(reason.code, reason.reason)
         nursery.cancel_scope.cancel()
 
@@ -96,10 +100,17 @@ class _Sender:
 
 
 async def _send(
-    sender: _Sender, feed: Feed, closing: Closing, heartbeat_s: float, still_allowed: Callable[[], bool]
+    sender: _Sender,
+    feed: Feed,
+    closing: Closing,
+    cluster: ClusterView,
+    heartbeat_s: float,
+    still_allowed: Callable[[], bool],
 ) -> CloseReason:
     checked_s = trio.current_time()
     while True:
+        if is_cut_off(cluster):
+            return NO_LEADER
         was_live = feed.live
         ready = feed.take()
         if was_live and isinstance(ready, EventItem):
@@ -107,7 +118,7 @@ async def _send(
         if ready:
             await sender.send(ready, closing)
         else:
-            with closing.wait_scope(heartbeat_s):
+            with closing.wait_scope(min(heartbeat_s, compute_next_check_s(cluster))):
                 await feed.more()
         if closing.closed:
             return GOING_AWAY

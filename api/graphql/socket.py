@@ -17,12 +17,13 @@ from msgspec import Struct
 from api.auth.identity import Identity
 from api.deps import Deps
 from api.events.feed import GAP, Feed, Filter
-from api.events.websocket import GOING_AWAY, TOO_SLOW, UNAUTHENTICATED, CloseReason, Socket
+from api.events.websocket import GOING_AWAY, NO_LEADER, TOO_SLOW, UNAUTHENTICATED, CloseReason, Socket
 from api.graphql.execution import Prepared, Rejected, Request, execute, execute_event, prepare
 from api.graphql.schema import schema
 from api.graphql.singletons import SEE_EVENTS
 from api.http.closing import Closing
 from api.http.errors import ApiError
+from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
 
 PROTOCOL = "graphql-transport-ws"
@@ -183,7 +184,7 @@ class Conversation:
             del self._running[id]
 
     async def _follow(self, id: str, prepared: Prepared, feed: Feed, whole: trio.CancelScope) -> None:
-        while True:
+        while not is_cut_off(self._deps.cluster):
             was_live = feed.live
             ready = feed.ready()
             if was_live and ready and ready[0].type == GAP:
@@ -191,7 +192,9 @@ class Conversation:
             for event in ready:
                 await self._send_result(id, await execute_event(prepared, self._deps, self._identity, event))
             if not ready:
-                await feed.more()
+                with trio.move_on_after(compute_next_check_s(self._deps.cluster)):
+                    await feed.more()
+        self._end(NO_LEADER, whole)
 
     async def _send_result(self, id: str, result: ExecutionResult) -> None:
         await self._send(_Message("next", id, result.formatted))

@@ -9,6 +9,7 @@ compression.py     compresses large responses for clients that accept it (RFC 91
 connection.py      handles one HTTP request over ASGI: reads a Request and sends a Reply
 cors.py            which web pages of other origins may use this API from a browser
 errors.py          the HTTP status and error code of every exception
+liveness.py        decides when a node has been without a leader for so long that its streams must say so
 longpoll.py        ``?wait=<index>``: delays the response until the replica is past that index
 matching.py        Werkzeug's URL rules, without the part that builds URLs
 parameter.py       query parameters as a route declares them

@@ -17,7 +17,7 @@ from consensus.store.state import State
 _METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
 _EXPOSED = (
     "ETag, Idempotency-Replayed, Retry-After, X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset,"
-    " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms"
+    " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms, X-Hivemind-Stale"
 )
 _REMEMBER_S = 7200
 """The longest time for which browsers cache the answer to a preflight request."""

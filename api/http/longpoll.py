@@ -1,15 +1,17 @@
 """``?wait=<index>``: delays the response until the replica is past that index (as in Consul's blocking queries).
 
 With If-None-Match, it also waits until the response itself has changed, so that changes of other resources do not wake
-the client.
+the client. A node without a leader responds early, so that the client learns that it is stale.
 """
 
 from __future__ import annotations
 
 import trio
 
+from api.deps import ClusterView
 from api.http.closing import Closing
 from api.http.errors import InvalidRequest
+from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.query import Query
 from consensus.model.quantity import duration_s
 from consensus.replica.state_machine import StateMachine
@@ -27,10 +29,11 @@ class LongPoll:
         index: the log index before the answer was made. Of later entries, it may lack some.
     """
 
-    def __init__(self, query: Query, fsm: StateMachine, closing: Closing) -> None:
+    def __init__(self, query: Query, fsm: StateMachine, closing: Closing, cluster: ClusterView) -> None:
         self._after = query.integer("wait")
         self._fsm = fsm
         self._closing = closing
+        self._cluster = cluster
         self.index = fsm.index
         self._deadline_s = trio.current_time() + _parse_timeout_s(query)
 
@@ -55,9 +58,12 @@ class LongPoll:
         return True
 
     async def _wait_past(self, index: int) -> bool:
-        with self._closing.wait_scope(self._deadline_s - trio.current_time()):
-            await self._fsm.watch.wait_past(index)
-        return self._fsm.index > index and not self._closing.closed
+        while True:
+            left_s, check_s = self._deadline_s - trio.current_time(), compute_next_check_s(self._cluster)
+            with self._closing.wait_scope(min(left_s, check_s)):
+                await self._fsm.watch.wait_past(index)
+            if self._fsm.index > index or self._closing.closed or left_s <= check_s or is_cut_off(self._cluster):
+                return self._fsm.index > index and not self._closing.closed
 
 
 def _parse_timeout_s(query: Query) -> float:

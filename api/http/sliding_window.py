@@ -61,8 +61,9 @@ class SlidingWindow:
         return Budget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
 
     def refund(self, key: str, cost: int) -> None:
-        """Take back the request of `key` that `spend` has just counted."""
-        self._counters[key].count -= cost
+        """Take back a request of `key` that `spend` has counted, unless its counter was reset since."""
+        if (counter := self._counters.get(key)) is not None:
+            counter.count = max(0, counter.count - cost)
 
     def _get_counter(self, key: str, now_s: float) -> _Counter:
         window = math.floor(now_s / self._window_s)

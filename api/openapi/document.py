@@ -50,6 +50,10 @@ _ERRORS = {
 _ANSWER_HEADERS = {
     "X-Hivemind-Index": {"description": "the last log index that the node has applied", "schema": {"type": "integer"}},
     "X-Hivemind-Leader": {"description": "the leader's id; empty if there is none", "schema": {"type": "string"}},
+    "X-Hivemind-Stale": {
+        "description": "true if this node has no leader or cannot catch up with it; otherwise absent",
+        "schema": {"type": "boolean"},
+    },
     "X-Hivemind-Last-Contact-Ms": {
         "description": "milliseconds since this node last heard from a leader",
         "schema": {"type": "integer"},

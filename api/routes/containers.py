@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.containers import former_containers
 from api.containers.app_logs import LogQuery, LogSource, make_app_source, merge_logs
+from api.containers.log_cursor import HEADER, LogCursor
 from api.containers.log_stream import (
     EVENTS,
     FRAMES,
@@ -168,7 +169,19 @@ def log_query(call: Call) -> LogQuery:
     )
     if selection.since_s is not None and selection.until_s is not None and selection.until_s < selection.since_s:
         raise InvalidRequest("parameter 'until': expected a time after 'since'")
-    return selection
+    cursor = _read_cursor(call)
+    if cursor is None or cursor.resumes_at_s is None:
+        return selection
+    # Engines round times, so the cursor gets a little more than it needs.
+    return replace(selection, tail=None, since_s=max(selection.since_s or 0.0, cursor.resumes_at_s - 1.0) or None)
+
+
+def _read_cursor(call: Call) -> LogCursor | None:
+    """The cursor of a client that can resume a followed log. Raises InvalidRequest."""
+    header = call.headers.get(HEADER)
+    if header is None or _log_form(call) is not FRAMES or not call.query.boolean("follow"):
+        return None
+    return LogCursor(header, 0.0 if call.query.integer("tail") is None else call.now_s)
 
 
 def _search(call: Call) -> LogSearch | None:
@@ -193,7 +206,13 @@ def log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list
     if call.query.boolean("timestamps"):
         form = add_times(form)
     body = LogBody(
-        lines, form, call.services.closing, check_s=call.deps.settings.heartbeat_s, still_allowed=call.still_allowed
+        lines,
+        form,
+        call.services.closing,
+        call.deps.cluster,
+        check_s=call.deps.settings.heartbeat_s,
+        still_allowed=call.still_allowed,
+        cursor=_read_cursor(call),
     )
     return Stream(body, form.content_type)
 

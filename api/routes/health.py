@@ -1,6 +1,6 @@
 """The health of the cluster, of a container and of a node.
 
-``GET /health`` needs no authentication, so that load balancers and monitors can use it.
+``GET /health`` and ``GET /health/ready`` need no authentication, so that monitors and load balancers can use them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from api.auth.authenticator import bearer
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.deps import ClusterView
 from api.dispatch.call import Call
-from api.http.errors import ApiError
+from api.http.errors import ApiError, Unavailable
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
@@ -88,6 +88,13 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     leader: str | None
     stale: bool = False
     failing_parts: list[FailingPart] = []
+
+
+class ReadinessAnswer(Struct, frozen=True):
+    """A node that is ready for requests, and its leader."""
+
+    node_id: str
+    leader: str
 
 
 class HistoryEntry(Struct, frozen=True):
@@ -211,6 +218,22 @@ async def get_health(call: Call) -> Response:
     return Response(health_answer(call.state, call.deps.cluster, reach, call.services.health))
 
 
+async def get_readiness(call: Call) -> Response:
+    """Check whether this node is ready for requests.
+
+    The status is 503 while the node has no leader, cannot catch up with it, or shuts down.
+    """
+    cluster, catch_up = call.deps.cluster, call.services.catch_up
+    await catch_up.prepare_read()
+    if call.services.closing.closed:
+        raise Unavailable(f"node {cluster.node_id} is shutting down")
+    if cluster.leader_id is None:
+        raise Unavailable(f"node {cluster.node_id} has no leader")
+    if catch_up.is_stale or cluster.unfit is not None or call.state.cluster is None:
+        raise Unavailable(f"node {cluster.node_id} has not caught up with its leader")
+    return Response(ReadinessAnswer(cluster.node_id, cluster.leader_id))
+
+
 async def _counted(call: Call) -> Reach:
     public, authorization = NOWHERE if call.state.tenants else EVERYWHERE, call.headers.get("authorization")
     try:
@@ -288,6 +311,14 @@ async def get_node_health(call: Call) -> Response:
 
 ROUTES = (
     Route(method="GET", path="/health", access=Access.PUBLIC, handler=get_health, answer=HealthAnswer, probe=True),
+    Route(
+        method="GET",
+        path="/health/ready",
+        access=Access.PUBLIC,
+        handler=get_readiness,
+        answer=ReadinessAnswer,
+        probe=True,
+    ),
     Route(
         method="GET",
         path="/health/container/{container_id}",

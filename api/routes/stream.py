@@ -9,6 +9,7 @@ from api.dispatch.sockets import SocketCall, SocketRoute
 from api.events import websocket as event_socket
 from api.events.feed import EventItem, Feed, Filter, all_remembered
 from api.events.sse import EventBody
+from api.http.liveness import require_live
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response, Stream
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
@@ -59,12 +60,15 @@ async def list_events(call: Call) -> Response:
 async def stream_events(call: Call) -> Stream:
     """Stream events as they happen."""
     wanted = Filter.of(call.state, call.reach, call.query.words("types"), call.query.words("resources"))
-    since = call.query.text("since") or call.headers.get("last-event-id")
+    require_live(call.deps.cluster)
+    # A browser reconnects with its first URL, so the header is the newer position.
+    since = call.headers.get("last-event-id") or call.query.text("since")
     feed = Feed(call.deps.replica, since=since, wanted=wanted)
     return Stream(
         EventBody(
             feed,
             call.services.closing,
+            call.deps.cluster,
             heartbeat_s=call.deps.settings.heartbeat_s,
             still_allowed=call.still_allowed,
         ),
@@ -75,13 +79,15 @@ async def stream_events(call: Call) -> Stream:
 async def event_websocket(call: SocketCall) -> None:
     query, deps = call.query, call.services.deps
     wanted = Filter.of(deps.replica.state, call.reach, query.words("types"), query.words("resources"))
-    since = query.text("since") or call.headers.get("last-event-id")
+    require_live(deps.cluster)
+    since = call.headers.get("last-event-id") or query.text("since")
     feed = Feed(deps.replica, since=since, wanted=wanted)
     await call.socket.accept()
     await event_socket.run(
         call.socket,
         feed,
         call.services.closing,
+        deps.cluster,
         heartbeat_s=deps.settings.heartbeat_s,
         still_allowed=call.still_allowed,
         frames=call.services.frames,

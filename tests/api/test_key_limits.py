@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.auth.rate_limits import KEY_BUDGETS_PER_USER
+from api.auth.rate_limits import CLIENT_BUDGETS_PER_ADDRESS, KEY_BUDGETS_PER_USER
 from hivemind.client.plain import PlainClient
 from tests.api.conftest import World
 
@@ -55,5 +55,14 @@ async def test_reading_never_uses_up_the_right_to_write() -> None:
     message = (await (await client.get("/api/apps", headers=owner)).get_json())["error"]["message"]
     assert f"has {LIMIT} reads an hour; the node's setting rate_limit" in message
     of_command_line = {**PlainClient("http://127.0.0.1")._headers(), **owner}
-    assert await count_answered(client, of_command_line, 3 * LIMIT) == 2 * LIMIT - 2
+    assert await count_answered(client, of_command_line, 3 * LIMIT) == 3 * LIMIT
     assert (await client.post("/api/deploy", json={"name": "web", "image": "a"}, headers=owner)).status_code == 201
+
+
+async def test_bundled_clients_have_a_larger_budget_only_once_authenticated() -> None:
+    world = World(requests_per_ip_per_minute=2)
+    await world.found()
+    client, owner = world.app.test_client(), await world.login()
+    agent, budget = PlainClient("http://127.0.0.1")._headers(), 2 * CLIENT_BUDGETS_PER_ADDRESS
+    assert await count_answered(client, {**agent, **owner}, budget + 2) == budget
+    assert [(await client.get("/api/apps", headers=agent)).status_code for _ in range(3)] == [401, 401, 429]

@@ -150,7 +150,7 @@ async def test_a_silent_log_sends_heartbeats(
     (task_id,) = await world.deploy(replicas=1)
     lines = world.containers.logs(world.fsm.state.tasks[task_id], follow=True)
     allowed = True
-    async with LogBody(lines, form, Closing(), check_s=15, still_allowed=lambda: allowed) as body:
+    async with LogBody(lines, form, Closing(), world.cluster, check_s=15, still_allowed=lambda: allowed) as body:
         assert [await anext(body) for _ in range(2)] == [heartbeat] * 2
         assert trio.current_time() == 30
         await world.containers.live_send.send(LogLine("stdout", 0.0, b"news"))

@@ -128,6 +128,7 @@ async def test_sse_and_websocket_send_the_same_events(world: Any, admin: Any) ->
             sink,
             Feed(world.fsm, since="e1.0.0", wanted=ALL),
             closing,
+            world.cluster,
             heartbeat_s=15,
             still_allowed=lambda: True,
         )
@@ -195,7 +196,7 @@ async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any)
         async with trio.open_nursery() as nursery:
 
             async def run() -> None:
-                await run_socket(sink, feed, Closing(), heartbeat_s=15, still_allowed=lambda: True)
+                await run_socket(sink, feed, Closing(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
 
             nursery.start_soon(run)
             await trio.testing.wait_all_tasks_blocked()
@@ -211,7 +212,7 @@ async def test_expired_credentials_close_the_socket(world: Any) -> None:
     sink = Sink()
     feed = Feed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
-        await run_socket(sink, feed, Closing(), heartbeat_s=0.05, still_allowed=lambda: False)
+        await run_socket(sink, feed, Closing(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: False)
     assert sink.closed is not None
     assert sink.closed[0] == 4401
 
@@ -220,7 +221,7 @@ async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
     """A client whose filter matches no event must still be able to resume."""
     wanted = Filter.of(world.fsm.state, EVERYWHERE, ("alert_created",), ())
     feed = Feed(world.fsm, since=None, wanted=wanted)
-    body = EventBody(feed, Closing(), heartbeat_s=0.05, still_allowed=lambda: True)
+    body = EventBody(feed, Closing(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: True)
     with trio.fail_after(5):
         start = await body.__anext__()
         await world.deploy(replicas=1)
@@ -238,7 +239,7 @@ async def test_an_idle_feed_costs_nothing_and_shutdown_wakes_it(world: Any) -> N
         async with trio.open_nursery() as nursery:
 
             async def run() -> None:
-                await run_socket(sink, feed, closing, heartbeat_s=60, still_allowed=lambda: True)
+                await run_socket(sink, feed, closing, world.cluster, heartbeat_s=60, still_allowed=lambda: True)
 
             nursery.start_soon(run)
             await trio.testing.wait_all_tasks_blocked()

@@ -13,6 +13,11 @@ func (c *Client) Health(ctx context.Context) (*types.Health, error) {
 	return one[types.Health](ctx, c, get, "/health", nil)
 }
 
+// Readiness checks whether this node is ready for requests.
+func (c *Client) Readiness(ctx context.Context) (*types.Readiness, error) {
+	return one[types.Readiness](ctx, c, get, "/health/ready", nil)
+}
+
 // ContainerHealth gets the health of a container with its history.
 func (c *Client) ContainerHealth(ctx context.Context, id string) (*types.ContainerHealthReport, error) {
 	return one[types.ContainerHealthReport](ctx, c, get, "/health/container/"+part(id), nil)

@@ -37,6 +37,12 @@ type FailingPart struct {
 	Part   string `json:"part"`
 }
 
+// Readiness is a node that is ready for requests, and its leader.
+type Readiness struct {
+	NodeID string `json:"node_id"`
+	Leader string `json:"leader"`
+}
+
 // ContainerHealthReport is the health of a container with its history.
 type ContainerHealthReport struct {
 	ID                  string         `json:"id"`

@@ -1,0 +1,84 @@
+"""The position of a client in a followed log, with which it can resume at any node. No I/O."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from api.http.errors import InvalidRequest
+from runtime.container_access import LogLine
+
+HEADER = "x-hivemind-log-cursor"
+_START = "*"
+"""The key of the position of all containers of which the client has no line."""
+
+
+class Notice(LogLine, frozen=True):
+    """A line that the API has written. It is in no log, so it has no position."""
+
+
+class Position(Struct, frozen=True, array_like=True):
+    """The last line that a client has of one container.
+
+    Attributes:
+        lines: how many lines with this time it has.
+        checksum: of the line's text. The count alone is too low if `tail` has cut off lines with the same time.
+    """
+
+    time_s: Annotated[float, Meta(ge=0, le=1e11)]
+    lines: int = 0
+    checksum: int = 0
+
+
+class LogCursor:
+    """Drops the lines that a client has, and tracks its position in each container's log.
+
+    Args:
+        header: the positions that the client was sent, as one JSON object; ``{}`` in its first request.
+        start_s: from when a first request gets all lines.
+
+    Raises:
+        InvalidRequest: `header` is malformed.
+    """
+
+    def __init__(self, header: str, start_s: float) -> None:
+        try:
+            self._known = msgspec.json.decode(header, type=dict[str, Position])
+        except (msgspec.MsgspecError, UnicodeError) as error:
+            raise InvalidRequest(f"header X-Hivemind-Log-Cursor: {error}") from None
+        self.resumes_at_s = min((each.time_s for each in self._known.values()), default=None)
+        self._positions = dict(self._known)
+        self._changed = {} if self._known else {_START: Position(start_s)}
+        self._skipped: dict[str, int] = {}
+        self._caught_up: set[str] = set()
+
+    def advance(self, lines: Iterable[LogLine]) -> list[LogLine]:
+        """Return the lines that are new to the client."""
+        new = [line for line in lines if isinstance(line, Notice) or not self._is_known(line)]
+        for line in new:
+            last = self._positions.get(line.source)
+            if not isinstance(line, Notice) and (last is None or line.timestamp_s >= last.time_s):
+                count = last.lines + 1 if last is not None and last.time_s == line.timestamp_s else 1
+                position = Position(line.timestamp_s, count, zlib.crc32(line.text))
+                self._positions[line.source] = self._changed[line.source] = position
+        return new
+
+    def take_changes(self) -> dict[str, Position]:
+        """Return the positions that have changed since the last call."""
+        changed, self._changed = self._changed, {}
+        return changed
+
+    def _is_known(self, line: LogLine) -> bool:
+        known = self._known.get(line.source) or self._known.get(_START)
+        if known is None or line.timestamp_s != known.time_s:
+            return known is not None and line.timestamp_s < known.time_s
+        if not known.lines or line.source in self._caught_up:
+            return False
+        skipped = self._skipped[line.source] = self._skipped.get(line.source, 0) + 1
+        if skipped >= known.lines and zlib.crc32(line.text) == known.checksum:
+            self._caught_up.add(line.source)
+        return True

@@ -1,0 +1,31 @@
+"""Decides when a node has been without a leader for so long that its streams must say so."""
+
+from __future__ import annotations
+
+from api.deps import ClusterView
+from api.http.errors import Unavailable
+
+CUT_OFF_AFTER_S = 5.0
+"""Longer than an ordinary election, which should end no stream."""
+_MIN_PAUSE_S = 0.5
+
+
+def is_cut_off(cluster: ClusterView) -> bool:
+    """Return whether the cluster may be changing without this node's knowledge."""
+    if cluster.unfit is not None:
+        return True
+    contact_s = cluster.last_leader_contact_s
+    return cluster.leader_id is None and (contact_s is None or contact_s >= CUT_OFF_AFTER_S)
+
+
+def compute_next_check_s(cluster: ClusterView) -> float:
+    """Return how long a stream may sleep before it calls `is_cut_off` again."""
+    if is_cut_off(cluster):
+        return CUT_OFF_AFTER_S
+    return max(_MIN_PAUSE_S, CUT_OFF_AFTER_S - (cluster.last_leader_contact_s or 0.0))
+
+
+def require_live(cluster: ClusterView) -> None:
+    """Raise Unavailable if a new event stream would not be live."""
+    if is_cut_off(cluster):
+        raise Unavailable(f"node {cluster.node_id} has no leader, so it gets no events; use another node")
