@@ -56,8 +56,8 @@ function Connection() {
   }, [now]);
   const seen = useStore(greeting);
   const lost = now !== "open" && late;
-  return html`<p class=${lost ? "connection lost" : "connection"} role="status" title=${seen?.node}>
-    ${lost ? "Connecting to another node…" : seen ? `Connected to ${seen.node}` : ""}
+  return html`<p class=${lost || seen?.stale ? "connection lost" : "connection"} role="status" title=${seen?.node}>
+    ${lost ? "Connecting to another node…" : seen?.stale ? `${seen.node} has no leader: data may be stale` : seen ? `Connected to ${seen.node}` : ""}
   </p>`;
 }
 

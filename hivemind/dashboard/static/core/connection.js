@@ -1,4 +1,4 @@
-// All requests of the page over one WebSocket (api/dispatch/request_socket.py). When its node ends, the page goes on with another.
+// All requests of the page over one WebSocket (api/dispatch/request_socket.py). When its node ends or loses its leader, the page goes on with another.
 
 import { Store } from "./store.js";
 import { expired, greeting, token } from "./session.js";
@@ -7,6 +7,7 @@ const CONNECT_MS = 4000;
 const QUIET_MS = 8000;
 const ANSWER_MS = 5000;
 const MAX_PAUSE_MS = 10000;
+const PROBE_MS = 3000;
 const REFUSED = 4401;
 const SERVERS = "hivemind.servers";
 
@@ -88,16 +89,16 @@ function connect() {
   };
 }
 
-/** Gives up a connection without waiting for its end. @param {WebSocket} made @param {number} [code] */
-function drop(made, code = 0) {
+/** Gives up a connection without waiting for its end. @param {WebSocket} made @param {number} [code] @param {string} [next] */
+function drop(made, code = 0, next) {
   if (socket !== made) return;
   made.onclose = null;
   made.close();
-  closed(code);
+  closed(code, next);
 }
 
-/** @param {number} code */
-async function closed(code) {
+/** @param {number} code @param {string} [next] the server to use; by default they take turns */
+async function closed(code, next) {
   const wasOpen = open;
   socket = null;
   open = false;
@@ -109,7 +110,7 @@ async function closed(code) {
   if (state.value === "open") state.set("lost");
   failures = wasOpen ? 0 : failures + 1;
   const all = servers();
-  server = all[(all.indexOf(server) + 1) % all.length];
+  server = next ?? all[(all.indexOf(server) + 1) % all.length];
   const round = Math.floor(failures / all.length);
   retry = setTimeout(connect, Math.min(MAX_PAUSE_MS, 100 * 3 ** round) * (0.75 + Math.random() / 2));
 }
@@ -130,6 +131,22 @@ async function checkLogin() {
   if (made !== null && (await refused())) drop(made, REFUSED);
 }
 
+/** Moves from a stale node to one that has a leader. Without one, the page stays, because stale data helps in an outage. */
+async function leaveStale() {
+  const made = socket;
+  if (made === null || !open || !greeting.value?.stale) return;
+  const probes = servers()
+    .filter((one) => one !== server)
+    .map(async (one) => {
+      // Nodes before 0.6.0 have no readiness check.
+      const { ok, headers } = await fetch(new URL("api/health", one), { cache: "no-store", signal: AbortSignal.timeout(PROBE_MS) });
+      if (!ok || !headers.get("X-Hivemind-Leader") || headers.has("X-Hivemind-Stale")) throw new Error(`${one} is stale`);
+      return one;
+    });
+  const current = await Promise.any(probes).catch(() => null);
+  if (current !== null && greeting.value?.stale) drop(made, 0, current);
+}
+
 /** @param {any} message */
 function receive(message) {
   if (message.greeting) {
@@ -144,6 +161,7 @@ function receive(message) {
         send(one.message);
       }
     }
+    leaveStale();
     return;
   }
   const one = pending.get(message.id);
@@ -204,6 +222,7 @@ function startAgain() {
 
 token.watch(startAgain);
 addEventListener("online", connect);
+setInterval(leaveStale, PROBE_MS);
 // A machine without power closes no connection.
 setInterval(() => {
   if (!open || socket === null || Date.now() - heard < QUIET_MS) return;

@@ -15,6 +15,7 @@ const KEY = "hivemind.token";
  * @property {string} version
  * @property {string[]} servers
  * @property {boolean} must_enrol
+ * @property {boolean} [stale] whether the node has lost its leader
  */
 
 /** The token of the login, or null. @type {Store<string | null>} */
