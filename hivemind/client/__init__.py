@@ -33,6 +33,7 @@ specs.py        what can be deployed or run
 credentials.py  tokens and passwords; trust.py: accepted certificates; pinning.py: those of one cluster's nodes
 address.py      URLs and their queries; named_paths.py: where they have a namespace
 failover.py     whether, where and when a failed request is tried again; pause.py: waits for that
+continuity.py   what the clients of one long command share, so that it survives an outage
 answers.py      decodes answers; sse.py: Server-Sent Events; multiplexed.py: streams of stdout and stderr
 events.py       the events of one server
 exec.py         a command in a container (trio only)

@@ -19,6 +19,9 @@ _CONTAINER_ID = r".+\.\d+\.(?!\d{1,9}$)[0-9a-f]+"
 """Containers also have short names, such as ``web-1``, which are unique in a namespace."""
 _WITH_NAMES = rf"({'|'.join(NOUNS)})(/.*)?|{'|'.join(OTHERS)}"
 
+USER_AGENT = "hivemind-client"
+"""By this name, nodes give reads and WebSockets a larger rate limit."""
+
 
 def path_part(text: str) -> str:
     """`text` escaped as a variable of a path."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 import msgspec
 from msgspec import Struct
 
-from hivemind.client.errors import ApiError, UnexpectedAnswer
+from hivemind.client.errors import ApiError, UnexpectedAnswer, is_stale
 
 if TYPE_CHECKING:
     from hivemind.client.models import Page
@@ -37,12 +37,13 @@ class Answer(Protocol):
 
 
 class Response(Struct, frozen=True):
-    """A successful answer: its `data`, and the headers X-Hivemind-Index, X-Hivemind-Leader and ETag."""
+    """A successful answer: its `data`, its ETag, and the headers X-Hivemind-Index, -Leader and -Stale."""
 
     data: Any
     index: int | None
     leader: str | None
     etag: str | None = None
+    stale: bool = False
 
 
 def response_of(answer: Answer) -> Response:
@@ -54,6 +55,7 @@ def response_of(answer: Answer) -> Response:
         None if index is None else int(index),
         answer.headers.get("X-Hivemind-Leader") or None,
         answer.headers.get("ETag"),
+        is_stale(answer.headers),
     )
 
 
@@ -63,17 +65,18 @@ def checked(answer: Answer) -> dict[str, Any]:
         content = answer.json()
     except ValueError as error:
         text = f"the server answered {answer.status_code} without JSON"
-        raise ApiError(answer.status_code, "not_json", text) from error
+        raise ApiError(answer.status_code, "not_json", text, retry_after_s(answer), answer.headers) from error
     if not isinstance(content, dict) or not content.get("success"):
-        raise _problem(answer.status_code, content, retry_after_s(answer))
+        raise _problem(answer, content)
     return content
 
 
-def _problem(status: int, content: Any, after_s: float) -> ApiError:
+def _problem(answer: Answer, content: Any) -> ApiError:
     problem = content.get("error") if isinstance(content, dict) else None
     if not isinstance(problem, dict):
         problem = {}
-    return ApiError(status, problem.get("code", "unknown"), problem.get("message", f"status {status}"), after_s)
+    code, message = problem.get("code", "unknown"), problem.get("message", f"status {answer.status_code}")
+    return ApiError(answer.status_code, code, message, retry_after_s(answer), answer.headers)
 
 
 def retry_after_s(answer: Answer) -> float:

@@ -9,6 +9,8 @@ ClientError
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 
 class ClientError(Exception):
     """Base class of the client's errors."""
@@ -57,11 +59,29 @@ class UnexpectedAnswer(ClientError):
 
 
 class ApiError(ClientError):
-    """The API answered with ``"success": false``. `after_s`: when the server wants to be asked again."""
+    """The API answered with ``"success": false``.
 
-    def __init__(self, status: int, code: str, message: str, after_s: float = 0.0) -> None:
+    Attributes:
+        after_s: when the server wants to be asked again.
+        headers: those of the response.
+    """
+
+    def __init__(
+        self, status: int, code: str, message: str, after_s: float = 0.0, headers: Mapping[str, str] = {}
+    ) -> None:
         super().__init__(message)
         self.status = status
         self.code = code
         self.message = message
         self.after_s = after_s
+        self.headers = headers
+
+    @property
+    def stale(self) -> bool:
+        """Whether the node's state may be out of date, so that a 404, for example, is unconfirmed."""
+        return is_stale(self.headers)
+
+
+def is_stale(headers: Mapping[str, str]) -> bool:
+    """Whether a response comes from a state that may be out of date. Nodes before 0.6.0 only name no leader."""
+    return headers.get("X-Hivemind-Stale") == "true" or headers.get("X-Hivemind-Leader") == ""

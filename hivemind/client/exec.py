@@ -17,7 +17,7 @@ from trio_websocket import ConnectionClosed, ConnectionRejected, HandshakeError,
 from wsproto.connection import ConnectionState
 from wsproto.events import Event, Pong
 
-from hivemind.client.address import address, path_part
+from hivemind.client.address import USER_AGENT, address, path_part
 from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable, untrusted
 from hivemind.client.trust import trusted, urls_for
@@ -227,7 +227,7 @@ async def _connected(
         async with open_websocket_url(
             f"{'wss' if secure == 'https' else 'ws'}://{rest}{path}",
             ssl_context=trusted(ca) if secure == "https" else None,
-            extra_headers=headers,
+            extra_headers=[(b"User-Agent", USER_AGENT.encode()), *headers],
             connect_timeout=math.inf,
         ) as socket:
             opening.deadline = math.inf

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 FIRST_PAUSE_S = 0.1
 LONGEST_PAUSE_S = 2.0
+STABLE_S = 1.0
+"""A stream that has lasted this long has worked, even without news, so its end begins new attempts."""
 
 
 class Failure(enum.Enum):
@@ -51,11 +53,17 @@ class Servers:
         if url == self.current:
             self._turn = (self._turn + 1) % len(self.urls)
 
+    def move_to(self, url: str) -> None:
+        """Make `url` the current server, and add it if it is new."""
+        self.urls = tuple(dict.fromkeys((*self.urls, url)))
+        self._turn = self.urls.index(url)
+
 
 class Attempts:
     """The attempts of one request, which end `retry_for_s` after the first failure.
 
-    If every server refuses the connection at the first attempt, they end at once.
+    If every server refuses the connection at the first attempt, they end at once. Otherwise each server gets an
+    attempt, even if one that is frozen has used up the time.
     """
 
     def __init__(self, servers: int, retry_for_s: float, rng: Random) -> None:
@@ -74,8 +82,10 @@ class Attempts:
         if failure is Failure.REFUSED and self._only_refusals:
             return 0.0 if self._failures < self._servers else None
         self._only_refusals = False
-        if failure is not Failure.BUSY and self._failures < self._servers:
-            return 0.0 if now_s < self._deadline_s else None
+        is_untried = self._failures < self._servers and self._retry_for_s > 0
+        if failure is not Failure.BUSY and is_untried:
+            return 0.0
         backoff_s = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2 ** min(self._failures - 1, 10))
         pause_s = max(retry_after_s, backoff_s * self._rng.uniform(0.5, 1.0))
-        return pause_s if now_s + pause_s <= self._deadline_s else None
+        left_s = self._retry_for_s if is_untried else self._deadline_s - now_s
+        return pause_s if pause_s <= left_s else None

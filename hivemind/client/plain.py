@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from hivemind.client._async.output import AsyncPieces
 from hivemind.client._async.requests import CONNECT_TIMEOUT_S, AsyncRequests
 from hivemind.client.address import address
 from hivemind.client.answers import Answer, checked
@@ -25,6 +24,7 @@ if TYPE_CHECKING:
     import socket
     import ssl
 
+    from hivemind.client._async.output import AsyncPieces
     from hivemind.client.models import Scalar
 
 T = TypeVar("T")
@@ -77,7 +77,7 @@ class PlainClient(AsyncRequests):
         self, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], timeout_s: float
     ) -> Answer:
         with self._reported(server):
-            connection = self._connect(server)
+            connection = self._connect(server, min(timeout_s, CONNECT_TIMEOUT_S))
             status, found = connection.send(method, url, {"Accept-Encoding": "gzip", **headers}, content, timeout_s)
             body = b"".join(connection.pieces())
         return _Answer(status, found, zlib.decompress(body, _GZIP) if found.get("Content-Encoding") == "gzip" else body)
@@ -88,39 +88,41 @@ class PlainClient(AsyncRequests):
     @asynccontextmanager
     async def _pieces(
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
-    ) -> AsyncIterator[tuple[str, AsyncPieces]]:
+    ) -> AsyncIterator[tuple[Mapping[str, str], AsyncPieces]]:
         server = self._servers.current
         url = address(server, path, params, self.namespace)
+        with self._reported(server):
+            connection = self._connect(server)
+            status, found = connection.send("GET", url, {**self._headers(), **headers}, None, None)
+            refusal = b"".join(connection.pieces()) if status >= 400 else None
+        if refusal is not None:
+            checked(_Answer(status, found, refusal))
+
+        async def pieces() -> AsyncGenerator[bytes, None]:
+            read = connection.pieces()
+            while True:
+                with self._reported(server):
+                    piece = next(read, None)
+                if piece is None:
+                    return
+                yield piece
+
+        # The stream owns its connection, so that a probe of another node does not close it.
+        self._connection = None
         try:
-            with self._reported(server):
-                connection = self._connect(server)
-                status, found = connection.send("GET", url, {**self._headers(), **headers}, None, None)
-                refusal = b"".join(connection.pieces()) if status >= 400 else None
-            if refusal is not None:
-                checked(_Answer(status, found, refusal))
+            yield found, pieces()
+        finally:
+            self._disconnect()
+            self._connection, self._connected_to = connection, server
 
-            async def pieces() -> AsyncGenerator[bytes, None]:
-                read = connection.pieces()
-                while True:
-                    with self._reported(server):
-                        piece = next(read, None)
-                    if piece is None:
-                        return
-                    yield piece
-
-            yield found.get("Content-Type", ""), pieces()
-        except ServerUnreachable:
-            self._servers.leave(server)
-            raise
-
-    def _connect(self, server: str) -> HttpConnection:
+    def _connect(self, server: str, timeout_s: float = CONNECT_TIMEOUT_S) -> HttpConnection:
         """The open connection, if it is to `server` and takes another request, else a new one."""
         if self._connection is None or self._connected_to != server or not self._connection.is_reusable:
             self._disconnect()
             if self._tls is None and server.lower().startswith("https:"):
                 self._tls = trusted(self._ca)
             adopted, self._adopted = self._adopted, None
-            self._connection = HttpConnection(server, CONNECT_TIMEOUT_S, self._tls, adopted)
+            self._connection = HttpConnection(server, timeout_s, self._tls, adopted)
             self._connected_to = server
         return self._connection
 

@@ -23,9 +23,15 @@ class Lines:
     """Parses the lines of a stream into events. `last_id` is the id from which the stream can be resumed."""
 
     def __init__(self, last_id: str | None) -> None:
-        self.last_id = last_id
+        self.last_id = self._id = last_id
+        self._rest = b""
         self._name = ""
         self._data: list[str] = []
+
+    def split(self, data: bytes) -> list[str]:
+        """The lines that `data` completes. Unicode's other line separators, which JSON may contain, end no line."""
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        return [line.decode().removesuffix("\r") for line in lines]
 
     def take(self, line: str) -> ClientEvent | None:
         """The event that `line` completes, or None."""
@@ -38,10 +44,12 @@ class Lines:
         elif name == "data":
             self._data.append(value)
         elif name == "id":
-            self.last_id = value
+            self._id = value
         return None
 
     def _complete(self) -> ClientEvent | None:
+        # Not before: a stream that breaks within an event must be resumed before that event.
+        self.last_id = self._id
         name, data = self._name, "\n".join(self._data)
         self._name, self._data = "", []
         if not data:

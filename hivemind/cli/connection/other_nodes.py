@@ -1,6 +1,6 @@
 """Chooses another node of the cluster when the node of the login is off.
 
-The choice is made before the first request, and a command keeps its node. So no write is sent to two nodes. Only
+This is the choice before the first request; `hivemind.client.continuity` covers later failures. Only
 clusters with a pinned CA have other nodes here, and each must prove its membership before it gets credentials.
 """
 

@@ -12,13 +12,15 @@ from urllib.parse import urlsplit
 
 import click
 from click.core import ParameterSource
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hivemind.cli.connection.link import Link, find_link
+from hivemind.cli.connection.link import Link, find_link, list_saved_nodes
 from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
 from hivemind.cli.exits import LIST_NAMESPACES
 from hivemind.client import Basic, Token
+from hivemind.client.continuity import Continuity
+from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
     from socket import socket
@@ -37,7 +39,7 @@ TYPED = "hivemind.typed"
 """The key in click's `meta` of the words that the user typed."""
 
 
-class Session(Struct, frozen=True, dict=True):
+class Session(Struct, frozen=True):
     """The options that all commands share.
 
     Attributes:
@@ -48,6 +50,7 @@ class Session(Struct, frozen=True, dict=True):
         namespace_by_flag: whether `namespace` comes from --namespace, and not from HIVEMIND_NAMESPACE.
         given_link: replaces the link that follows from the saved contexts.
         fails_over: whether another node may answer if `server` is off. Commands about that very node unset it.
+        contacts: shared by all copies of a session, so that a command stays with the node that last responded.
     """
 
     server: str
@@ -58,6 +61,7 @@ class Session(Struct, frozen=True, dict=True):
     server_is_given: bool = True
     given_link: Link | None = None
     fails_over: bool = False
+    contacts: dict[tuple[object, ...], tuple[Link, Continuity]] = field(default_factory=dict)
 
     @property
     def credentials(self) -> Credentials | None:
@@ -82,13 +86,28 @@ class Session(Struct, frozen=True, dict=True):
     def servers(self) -> list[str]:
         return [server.strip() for server in self.server.split(",") if server.strip()]
 
-    @functools.cached_property
+    @property
     def link(self) -> Link:
         """The URLs and the CA for all connections to the cluster. Raises as `find_link`."""
-        link, connection = self._choose_link()
+        return self._get_contact()[0]
+
+    def _get_contact(self) -> tuple[Link, Continuity]:
+        link, continuity, connection = self._connect()
         if connection is not None:
             connection.close()
-        return link
+        return link, continuity
+
+    def _connect(self) -> tuple[Link, Continuity, socket | None]:
+        """As `_choose_link`, but only once in a command: during an outage, the choice would fail."""
+        given = self.given_link
+        key = (self.server, self.token, self.fails_over, given and (given.ca, *given.servers))
+        if key in self.contacts:
+            return *self.contacts[key], None
+        link, connection = self._choose_link()
+        pinned = link.ca if self.fails_over else None
+        continuity = Continuity(print_remark, lambda: () if pinned is None else list_saved_nodes(pinned))
+        self.contacts[key] = link, continuity
+        return link, continuity, connection
 
     def _choose_link(self) -> tuple[Link, socket | None]:
         """Return the link, and the connection to its first server if one was needed for the choice."""
@@ -107,7 +126,10 @@ class Session(Struct, frozen=True, dict=True):
         from hivemind.client import Client
 
         credentials = None if anonymous else self.credentials
-        return Client(*self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca)
+        link, continuity = self._get_contact()
+        return Client(
+            *link.servers, credentials=credentials, namespace=self.namespace, ca=link.ca, continuity=continuity
+        )
 
     def in_namespace(self, namespace: str) -> Session:
         return replace(self, namespace=namespace)
@@ -136,17 +158,15 @@ class Session(Struct, frozen=True, dict=True):
         """
         from hivemind.client.plain import PlainClient, finished, is_plain
 
-        connection = None
-        if "link" not in self.__dict__:
-            # The first request uses the connection that has shown its node to be up, so the check costs no time.
-            self.__dict__["link"], connection = self._choose_link()
-        if not is_plain(self.link.servers, self.link.ca):
+        # The first request uses the connection that has shown its node to be up, so the check costs no time.
+        link, continuity, connection = self._connect()
+        if not is_plain(link.servers, link.ca):
             if connection is not None:
                 connection.close()
             return self.run(work, anonymous=anonymous)
         credentials = None if anonymous else self.credentials
         with PlainClient(
-            *self.link.servers, credentials=credentials, namespace=self.namespace, ca=self.link.ca
+            *link.servers, credentials=credentials, namespace=self.namespace, ca=link.ca, continuity=continuity
         ) as client:
             client.adopt(connection)
             return finished(work(client))

@@ -1,7 +1,7 @@
 """The asynchronous client. scripts/sync_client.py generates `_sync` from it.
 
 methods.py           all methods of the client
-requests.py          any operation, untyped, with retries and failover
+requests.py          any operation, untyped, with retries.py: its retries and failover
 transport.py         requests and streams over httpx2; items.py: the parts of a streamed answer
 operations.py        typed lists; the base of the others
 output.py            output of containers; logs.py: their logs

@@ -33,6 +33,13 @@ class AsyncClusterMethods(AsyncOperations):
         """
         return typed(await self.get("/health"), models.Health)
 
+    async def readiness(self) -> models.Readiness:
+        """Check whether this node is ready for requests.
+
+        The status is 503 while the node has no leader, cannot catch up with it, or shuts down.
+        """
+        return typed(await self.get("/health/ready"), models.Readiness)
+
     async def container_health(
         self, container_id: str, *, container: str | None = None
     ) -> models.ContainerHealthReport:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import Generic, Self, TypeVar
 
 import httpx2
@@ -11,21 +11,30 @@ Item = TypeVar("Item")
 
 
 class AsyncItems(Generic[Item]):
-    """An iterator over `items` of `answer`, to be closed before the answer.
+    """An iterator over `items` of `answer`, to be closed before the answer. It raises what `translate` returns.
 
     httpx reads through nested generators, of which only the outermost can be closed. So closing first closes the answer
     and then runs the generators to their end.
     """
 
-    def __init__(self, answer: httpx2.Response, items: AsyncIterator[Item]) -> None:
+    def __init__(
+        self,
+        answer: httpx2.Response,
+        items: AsyncIterator[Item],
+        translate: Callable[[httpx2.TransportError], Exception],
+    ) -> None:
         self._answer = answer
         self._items = items
+        self._translate = translate
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Item:
-        return await self._items.__anext__()
+        try:
+            return await self._items.__anext__()
+        except httpx2.TransportError as error:
+            raise self._translate(error) from error
 
     async def aclose(self) -> None:
         await self._answer.aclose()

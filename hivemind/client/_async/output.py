@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from typing import Protocol, Self
+import time
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, aclosing
+from typing import TYPE_CHECKING, Protocol, Self
 
 import msgspec
 
-from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, Piece
+from hivemind.client._async.retries import AsyncRetries
+from hivemind.client.errors import ApiError, ServerUnreachable
+from hivemind.client.failover import STABLE_S
+from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, LogCursor, Piece
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+    from hivemind.client.models import Scalar
 
 
 class AsyncPieces(Protocol):
@@ -53,6 +62,68 @@ class AsyncOutput:
 
     async def aclose(self) -> None:
         await self._chunks.aclose()
+
+
+class AsyncLog:
+    """An iterator over a log, between `open` and its closing. A followed log is resumed where it broke off."""
+
+    _output: AsyncOutput
+
+    def __init__(self, client: AsyncRequests, path: str, params: Mapping[str, Scalar]) -> None:
+        self._client = client
+        self._path = path
+        self._params = params
+        self._cursor = LogCursor()
+        self._stack = AsyncExitStack()
+        self._ready: list[Piece] = []
+        self._server = client.server
+        self._retries = AsyncRetries(client)
+        self._opened_s = 0.0
+        self._has_progressed = True
+
+    async def open(self) -> None:
+        """Request the rest of the log. Raises ApiError and ServerUnreachable."""
+        headers = {"Accept": f"{CONTENT_TYPE}, */*;q=0.5", **self._cursor.begin_stream()}
+        with self._retries as retries:
+            while True:
+                self._server = self._client.server
+                try:
+                    stream = self._client._pieces(self._path, self._params, headers)
+                    found, pieces = await self._stack.enter_async_context(stream)
+                except (ApiError, ServerUnreachable) as error:
+                    await retries.recover(self._server, error)
+                    continue
+                output = AsyncOutput(found.get("Content-Type", ""), pieces)
+                self._output = await self._stack.enter_async_context(aclosing(output))
+                if await retries.accept(self._server, found, may_be_stale=True):
+                    self._opened_s = time.monotonic()
+                    return
+                await self._stack.aclose()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Piece:
+        while not self._ready:
+            try:
+                self._ready = self._cursor.confirm(await self._output.__anext__())
+            except (StopAsyncIteration, ServerUnreachable) as error:
+                if not self._cursor.is_resumable:
+                    raise
+                ended = ServerUnreachable(f"{self._server}: the log was interrupted")
+                await self._resume(error if isinstance(error, ServerUnreachable) else ended)
+        self._has_progressed = True
+        return self._ready.pop(0)
+
+    async def _resume(self, error: ServerUnreachable) -> None:
+        await self._stack.aclose()
+        if self._has_progressed or time.monotonic() - self._opened_s >= STABLE_S:
+            self._retries, self._has_progressed = AsyncRetries(self._client, is_resuming=True), False
+        await self._retries.recover(self._server, error)
+        await self.open()
+
+    async def aclose(self) -> None:
+        await self._stack.aclose()
 
 
 class AsyncOutputLines:

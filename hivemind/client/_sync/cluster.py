@@ -33,6 +33,13 @@ class SyncClusterMethods(SyncOperations):
         """
         return typed(self.get("/health"), models.Health)
 
+    def readiness(self) -> models.Readiness:
+        """Check whether this node is ready for requests.
+
+        The status is 503 while the node has no leader, cannot catch up with it, or shuts down.
+        """
+        return typed(self.get("/health/ready"), models.Readiness)
+
     def container_health(self, container_id: str, *, container: str | None = None) -> models.ContainerHealthReport:
         """Get the health of a container with its history."""
         return typed(

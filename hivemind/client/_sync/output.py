@@ -3,12 +3,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Protocol, Self
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing
+from typing import TYPE_CHECKING, Protocol, Self
 
 import msgspec
 
-from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, Piece
+from hivemind.client._sync.retries import SyncRetries
+from hivemind.client.errors import ApiError, ServerUnreachable
+from hivemind.client.failover import STABLE_S
+from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, LogCursor, Piece
+
+if TYPE_CHECKING:
+    from hivemind.client._sync.requests import SyncRequests
+    from hivemind.client.models import Scalar
 
 
 class SyncPieces(Protocol):
@@ -54,6 +63,68 @@ class SyncOutput:
 
     def close(self) -> None:
         self._chunks.close()
+
+
+class SyncLog:
+    """An iterator over a log, between `open` and its closing. A followed log is resumed where it broke off."""
+
+    _output: SyncOutput
+
+    def __init__(self, client: SyncRequests, path: str, params: Mapping[str, Scalar]) -> None:
+        self._client = client
+        self._path = path
+        self._params = params
+        self._cursor = LogCursor()
+        self._stack = ExitStack()
+        self._ready: list[Piece] = []
+        self._server = client.server
+        self._retries = SyncRetries(client)
+        self._opened_s = 0.0
+        self._has_progressed = True
+
+    def open(self) -> None:
+        """Request the rest of the log. Raises ApiError and ServerUnreachable."""
+        headers = {"Accept": f"{CONTENT_TYPE}, */*;q=0.5", **self._cursor.begin_stream()}
+        with self._retries as retries:
+            while True:
+                self._server = self._client.server
+                try:
+                    stream = self._client._pieces(self._path, self._params, headers)
+                    found, pieces = self._stack.enter_context(stream)
+                except (ApiError, ServerUnreachable) as error:
+                    retries.recover(self._server, error)
+                    continue
+                output = SyncOutput(found.get("Content-Type", ""), pieces)
+                self._output = self._stack.enter_context(closing(output))
+                if retries.accept(self._server, found, may_be_stale=True):
+                    self._opened_s = time.monotonic()
+                    return
+                self._stack.close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Piece:
+        while not self._ready:
+            try:
+                self._ready = self._cursor.confirm(self._output.__next__())
+            except (StopIteration, ServerUnreachable) as error:
+                if not self._cursor.is_resumable:
+                    raise
+                ended = ServerUnreachable(f"{self._server}: the log was interrupted")
+                self._resume(error if isinstance(error, ServerUnreachable) else ended)
+        self._has_progressed = True
+        return self._ready.pop(0)
+
+    def _resume(self, error: ServerUnreachable) -> None:
+        self._stack.close()
+        if self._has_progressed or time.monotonic() - self._opened_s >= STABLE_S:
+            self._retries, self._has_progressed = SyncRetries(self._client, is_resuming=True), False
+        self._retries.recover(self._server, error)
+        self.open()
+
+    def close(self) -> None:
+        self._stack.close()
 
 
 class SyncOutputLines:

@@ -7,32 +7,35 @@ import os
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from hivemind.client import multiplexed
-from hivemind.client._sync.output import SyncOutput, SyncPieces
-from hivemind.client.address import address
-from hivemind.client.answers import RETRYABLE, Answer, Response, checked, response_of, retry_after_s
+from hivemind.client._sync.retries import SyncRetries
+from hivemind.client.address import USER_AGENT, address
+from hivemind.client.answers import Answer, Response, checked, response_of
+from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
-from hivemind.client.errors import ApiError, ServerUnreachable
-from hivemind.client.failover import Attempts, Failure, Servers, failure_of
-from hivemind.client.multiplexed import Piece
+from hivemind.client.errors import ApiError, ServerUnreachable, is_stale
+from hivemind.client.failover import Attempts, Servers
 from hivemind.client.trust import urls_for
 
 if TYPE_CHECKING:
+    from hivemind.client._sync.output import SyncPieces
     from hivemind.client.models import Scalar
+    from hivemind.client.multiplexed import Piece
 
 CONNECT_TIMEOUT_S = 5.0
+_PROBE_TIMEOUT_S = 2.0
 
 
 class SyncRequests(ABC):
     """Sends requests to one of `servers`, and to the next one when that fails. Paths are relative to ``/api``
     and may have a query, to which parameters are added.
 
-    A write carries an Idempotency-Key, so that a repeated request takes effect once, at another node, too.
+    A write carries an Idempotency-Key, so that a repeated request takes effect once, at another node, too. A stale
+    response is returned only if no other server is up to date.
 
     Args:
         servers: URLs of nodes, such as http://127.0.0.1:4483.
@@ -41,6 +44,7 @@ class SyncRequests(ABC):
         namespace: of bare names, and of new rows. A call may name another one: ``client.app("shop/web")``.
         retry_for_s: how long after its first failure a request is repeated; 0 disables repetition.
         timeout_s: the time limit of an answer.
+        continuity: makes requests wait through outages and rate limits, as the command line does.
     """
 
     def __init__(
@@ -51,6 +55,7 @@ class SyncRequests(ABC):
         retry_for_s: float = 10.0,
         timeout_s: float = 30.0,
         ca: str | None = None,
+        continuity: Continuity | None = None,
     ) -> None:
         self._servers = Servers(urls_for(servers, ca))
         self._ca = ca
@@ -58,6 +63,10 @@ class SyncRequests(ABC):
         self.namespace = namespace
         self._retry_for_s = retry_for_s
         self._timeout_s = timeout_s
+        self._next_probe_s = 0.0
+        self.continuity = continuity
+        if continuity is not None and continuity.server is not None:
+            self._servers.move_to(continuity.server)
 
     @property
     def server(self) -> str:
@@ -89,10 +98,7 @@ class SyncRequests(ABC):
 
     def raw(self, method: str, path: str, *, body: Any = None, params: Mapping[str, Scalar] = {}) -> str:
         """Send a request and return the undecoded body of the answer. Raises as `request`."""
-        answer = self._answered(method, path, body, params, {}, None)
-        if answer.status_code >= 400:
-            checked(answer)
-        return answer.text
+        return (self._answered(method, path, body, params, {}, None)).text
 
     def get(self, path: str, **params: Scalar) -> Any:
         return (self.request("GET", path, params=params)).data
@@ -115,29 +121,16 @@ class SyncRequests(ABC):
 
     @contextmanager
     def output(self, path: str, **params: Scalar) -> Iterator[Iterator[Piece]]:
-        """Stream the output of containers from the `path` of a log. Raises as `request`."""
-        with ExitStack() as stack:
-            content_type, pieces = self._opened(stack, path, params)
-            yield stack.enter_context(closing(SyncOutput(content_type, pieces)))
+        """Stream the output of containers from the `path` of a log. A followed log is resumed at another server.
 
-    def _opened(self, stack: ExitStack, path: str, params: Mapping[str, Scalar]) -> tuple[str, SyncPieces]:
-        """The type and the pieces of a log, which `stack` closes. Repeats the request as `_answered` does."""
-        headers = {"Accept": f"{multiplexed.CONTENT_TYPE}, */*;q=0.5"}
-        attempts: Attempts | None = None
-        while True:
-            server = self._servers.current
-            try:
-                return stack.enter_context(self._pieces(path, params, headers))
-            except ApiError as error:
-                if error.status not in RETRYABLE:
-                    raise
-                failure, after_s, problem = Failure.BUSY, error.after_s, error
-            attempts = attempts or self._attempts()
-            pause_s = attempts.pause_s(failure, time.monotonic(), after_s)
-            if pause_s is None:
-                raise problem
-            self._servers.leave(server)
-            self._pause(pause_s)
+        Raises as `request`, also from the iterator.
+        """
+        # Imported here, as most commands read no log.
+        from hivemind.client._sync.output import SyncLog
+
+        with closing(SyncLog(self, path, params)) as log:
+            log.open()
+            yield log
 
     def _answered(
         self,
@@ -155,27 +148,45 @@ class SyncRequests(ABC):
         if method != "GET":
             all_headers.setdefault("Idempotency-Key", os.urandom(16).hex())
         limit_s = self._timeout_s if timeout_s is None else timeout_s
-        attempts: Attempts | None = None
-        while True:
-            server = self._servers.current
-            url = address(server, path, params, self.namespace)
-            answer = None
-            try:
-                answer = self._send(server, method, url, content, all_headers, limit_s)
-                if answer.status_code not in RETRYABLE:
+        with SyncRetries(self, is_long=limit_s > self._timeout_s) as retries:
+            while True:
+                server = self._servers.current
+                url = address(server, path, params, self.namespace)
+                try:
+                    answer = self._send(server, method, url, content, all_headers, limit_s)
+                    if answer.status_code >= 400:
+                        checked(answer)
+                except (ApiError, ServerUnreachable) as error:
+                    retries.recover(server, error)
+                    continue
+                if retries.accept(server, answer.headers, is_read=method == "GET"):
                     return answer
-                failure, after_s = Failure.BUSY, retry_after_s(answer)
-            except ServerUnreachable as error:
-                failure, after_s = failure_of(error), 0.0
-                problem = error
-            attempts = attempts or self._attempts()
-            pause_s = attempts.pause_s(failure, time.monotonic(), after_s)
-            if pause_s is None:
-                if answer is None:
-                    raise problem
-                return answer
-            self._servers.leave(server)
-            self._pause(pause_s)
+
+    def _move_to_current(self, server: str) -> bool:
+        """Leave `server` for a node that has a leader. Returns False, and stays, if there is none."""
+        if server != self._servers.current:
+            return True
+        began_s = time.monotonic()
+        if began_s < self._next_probe_s or not self._retry_for_s:
+            return False
+        spares = () if self.continuity is None else self.continuity.list_spares()
+        for other in dict.fromkeys((*self._servers.urls, *spares)):
+            if other != server and self._is_current(other):
+                if self.continuity is not None and other != self._servers.current:
+                    self.continuity.report(f"note: {server} is unavailable; using {other}")
+                self._servers.move_to(other)
+                return True
+        # Machines that are off take long to probe, which must not slow down every read during an outage.
+        self._next_probe_s = 2 * time.monotonic() - began_s
+        return False
+
+    def _is_current(self, server: str) -> bool:
+        try:
+            # Nodes before 0.6.0 have no readiness check.
+            answer = self._send(server, "GET", f"{server}/api/health", None, {}, _PROBE_TIMEOUT_S)
+        except ServerUnreachable:
+            return False
+        return answer.status_code == 200 and not is_stale(answer.headers)
 
     def _attempts(self) -> Attempts:
         # Imported here, as most requests are answered at once.
@@ -184,8 +195,7 @@ class SyncRequests(ABC):
         return Attempts(len(self._servers.urls), self._retry_for_s, Random())
 
     def _headers(self) -> dict[str, str]:
-        # By this name, nodes count reads for no hourly limit.
-        headers = {"User-Agent": "hivemind-client"}
+        headers = {"User-Agent": USER_AGENT}
         return headers if self.credentials is None else {**headers, "Authorization": self.credentials.header}
 
     @abstractmethod
@@ -197,8 +207,8 @@ class SyncRequests(ABC):
     @abstractmethod
     def _pieces(
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
-    ) -> AbstractContextManager[tuple[str, SyncPieces]]:
-        """The type and the pieces of a streamed answer. Raises as `request`."""
+    ) -> AbstractContextManager[tuple[Mapping[str, str], SyncPieces]]:
+        """The headers and the pieces of a streamed answer. Raises as `request`."""
 
     @abstractmethod
     def _pause(self, seconds: float) -> None:

@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
@@ -14,18 +16,21 @@ import httpx2
 from hivemind.client._sync.items import SyncItems
 from hivemind.client._sync.output import SyncOutputLines, SyncPieces
 from hivemind.client._sync.requests import CONNECT_TIMEOUT_S, SyncRequests
+from hivemind.client._sync.retries import SyncRetries
 from hivemind.client.address import address
-from hivemind.client.answers import RETRYABLE, Answer, Response, checked, response_of, retry_after_s
+from hivemind.client.answers import Answer, Response, checked, response_of
+from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable, perhaps_tls, untrusted
-from hivemind.client.failover import Attempts, Failure, failure_of
+from hivemind.client.failover import STABLE_S
 from hivemind.client.models import Scalar
 from hivemind.client.pause import sync_sleep as sleep
 from hivemind.client.sse import ClientEvent, Lines
 from hivemind.client.trust import trusted_by_clients_of
 
-SILENCE_S = 45.0
-"""After this time without data, the server of a stream of events counts as lost. It sends data every 15 s."""
+SILENCE_S = 20.0
+"""After this time without data, the server of a stream counts as lost. It sends a heartbeat every 15 s."""
+_EVENTS = "/stream/events"
 
 
 class SyncTransport(SyncRequests):
@@ -40,9 +45,16 @@ class SyncTransport(SyncRequests):
         timeout_s: float = 30.0,
         transport: httpx2.BaseTransport | None = None,
         ca: str | None = None,
+        continuity: Continuity | None = None,
     ) -> None:
         super().__init__(
-            *servers, credentials=credentials, namespace=namespace, retry_for_s=retry_for_s, timeout_s=timeout_s, ca=ca
+            *servers,
+            credentials=credentials,
+            namespace=namespace,
+            retry_for_s=retry_for_s,
+            timeout_s=timeout_s,
+            ca=ca,
+            continuity=continuity,
         )
         self._http = httpx2.Client(
             transport=transport,
@@ -62,7 +74,7 @@ class SyncTransport(SyncRequests):
     def _send(
         self, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], timeout_s: float
     ) -> Answer:
-        timeout = httpx2.Timeout(timeout_s, connect=CONNECT_TIMEOUT_S)
+        timeout = httpx2.Timeout(timeout_s, connect=min(timeout_s, CONNECT_TIMEOUT_S))
         try:
             return self._http.request(method, url, content=content, headers=headers, timeout=timeout)
         except httpx2.TransportError as error:
@@ -106,12 +118,17 @@ class SyncTransport(SyncRequests):
     @contextmanager
     def _pieces(
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
-    ) -> Iterator[tuple[str, SyncPieces]]:
+    ) -> Iterator[tuple[Mapping[str, str], SyncPieces]]:
+        has_heartbeats = path == _EVENTS or (bool(params.get("follow")) and "Accept" in headers)
+        translate = partial(_unreachable, self.server)
         with (
-            self._stream("GET", path, params, headers) as answer,
-            closing(SyncItems(answer, answer.iter_bytes())) as pieces,
+            self._stream("GET", path, params, headers, silence_s=SILENCE_S if has_heartbeats else None) as answer,
+            closing(SyncItems(answer, answer.iter_bytes(), translate)) as pieces,
         ):
-            yield answer.headers.get("Content-Type", ""), pieces
+            if answer.headers.get("Content-Type", "").startswith("text/plain"):
+                # The logs of version 0.2.0 have no heartbeats.
+                answer.request.extensions["timeout"]["read"] = None
+            yield answer.headers, pieces
 
     @contextmanager
     def _stream(
@@ -121,9 +138,11 @@ class SyncTransport(SyncRequests):
         params: Mapping[str, Scalar],
         headers: Mapping[str, str],
         content: Iterator[bytes] | None = None,
+        *,
+        silence_s: float | None = None,
     ) -> Iterator[httpx2.Response]:
         server = self._servers.current
-        timeout = httpx2.Timeout(None, connect=CONNECT_TIMEOUT_S)
+        timeout = httpx2.Timeout(None, connect=CONNECT_TIMEOUT_S, read=silence_s)
         url = address(server, path, params, self.namespace)
         headers = {**self._headers(), **headers}
         try:
@@ -137,51 +156,32 @@ class SyncTransport(SyncRequests):
     def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
     ) -> Generator[ClientEvent, None, None]:
-        """Stream the events after `since`, by default only new ones. A broken stream is resumed at another server.
+        """Stream the events after `since`, by default only new ones.
 
-        The stream has no end: close it with `contextlib.closing`.
+        If the server fails, freezes or loses its leader, the stream is resumed at another one, without a gap or a
+        duplicate. The stream has no end: close it with `contextlib.closing`.
 
         Raises:
-            ApiError: the API refused the request.
+            ApiError: the API refused the request, or no server had a leader for `retry_for_s`.
             ServerUnreachable: no server could be reached for `retry_for_s`.
         """
         params = {"types": ",".join(types) or None, "resources": ",".join(resources) or None}
-        timeout = httpx2.Timeout(CONNECT_TIMEOUT_S, read=SILENCE_S)
-        attempts: Attempts | None = None
+        retries = SyncRetries(self)
         while True:
-            server = self._servers.current
-            problem: Exception = ServerUnreachable(f"{server}: the stream ended")
-            failure, after_s = Failure.BROKEN, 0.0
+            server, stream, opened_s = self.server, Lines(since), math.inf
+            problem: ApiError | ServerUnreachable = ServerUnreachable(f"{server}: the stream ended")
             try:
-                with self._http.stream(
-                    "GET",
-                    address(server, "/stream/events", {**params, "since": since}, self.namespace),
-                    headers=self._headers(),
-                    timeout=timeout,
-                ) as answer:
-                    after_s = retry_after_s(answer)
-                    _refuse_errors(answer)
-                    stream = Lines(since)
-                    with closing(SyncItems(answer, answer.iter_lines())) as lines:
-                        for line in lines:
-                            event = stream.take(line)
-                            if stream.last_id != since:
-                                since, attempts = stream.last_id, None
-                            if event is not None:
+                with self._pieces(_EVENTS, {**params, "since": since}, {}) as (_, pieces):
+                    opened_s = time.monotonic()
+                    for piece in pieces:
+                        for line in stream.split(piece):
+                            if (event := stream.take(line)) is not None:
                                 yield event
-            except ApiError as error:
-                if error.status not in RETRYABLE:
-                    raise
-                failure, problem = Failure.BUSY, error
-            except httpx2.TransportError as error:
-                problem = _unreachable(server, error, pinned=self._ca is not None)
-                failure = failure_of(problem)
-            attempts = attempts or self._attempts()
-            pause_s = attempts.pause_s(failure, time.monotonic(), after_s)
-            if pause_s is None:
-                raise problem
-            self._servers.leave(server)
-            sleep(pause_s)
+            except (ApiError, ServerUnreachable) as error:
+                problem = error
+            if stream.last_id != since or time.monotonic() - opened_s >= STABLE_S:
+                since, retries = stream.last_id, SyncRetries(self, is_resuming=True)
+            retries.recover(server, problem)
 
 
 def _close_after_failed_handshake(request: httpx2.Request) -> None:

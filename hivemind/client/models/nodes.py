@@ -526,6 +526,13 @@ class Health(Struct, frozen=True, kw_only=True):
     failing_parts: list[FailingPart] = field(default_factory=list)
 
 
+class Readiness(Struct, frozen=True, kw_only=True):
+    """A node that is ready for requests, and its leader."""
+
+    node_id: str
+    leader: str
+
+
 class HealthCheckResult(Struct, frozen=True, kw_only=True):
     """A result of a health check."""
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 import trio
 
-from hivemind.client import Client
+from hivemind.client import ApiError, Client, ClientError
+from hivemind.client.answers import RETRYABLE
+from hivemind.client.continuity import OUTAGE_S
+from hivemind.terminal.remarks import print_remark
 
 _MAX_PAUSE_S = 3.0
 _PAUSE_S = 0.7
-"""Keeps a long wait under the API's 100 requests a minute."""
+"""Keeps a long wait under 100 requests a minute, which is all that nodes before 0.6.0 allow."""
 
 
 class Undecided(SystemExit):
@@ -20,12 +23,28 @@ class Undecided(SystemExit):
 
 
 async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
-    """Call `look` until it returns True, for at most `timeout_s`."""
+    """Call `look` until it returns True, for at most `timeout_s`.
+
+    The client waits for its own node. A retryable status, as when another node restarts, is retried here. It is raised
+    if it lasts for `OUTAGE_S` or until the timeout, because then nothing is known about what the caller waits for.
+    """
+    problem: ApiError | None = None
+    answered_s = trio.current_time()
     with trio.move_on_after(timeout_s):
         while True:
-            if await look():
-                return
-            await trio.sleep(_PAUSE_S)
+            try:
+                if await look():
+                    return
+                problem, answered_s = None, trio.current_time()
+            except ApiError as error:
+                if error.status not in RETRYABLE or trio.current_time() + error.after_s - answered_s >= OUTAGE_S:
+                    raise
+                if problem is None:
+                    print_remark(f"waiting: {error}")
+                problem = error
+            await trio.sleep(_PAUSE_S if problem is None else max(_PAUSE_S, problem.after_s))
+    if problem is not None:
+        raise problem
 
 
 async def look_on_events(client: Client, resource: str, look: Callable[[], Awaitable[bool]], timeout_s: float) -> None:
@@ -34,9 +53,11 @@ async def look_on_events(client: Client, resource: str, look: Callable[[], Await
 
     async def listen() -> None:
         stream = client.events(resources=[resource])
-        async with aclosing(stream):
-            async for _ in stream:
-                event_seen.set()
+        # Events only shorten the pauses. If the cluster is really gone, `look` fails too.
+        with suppress(ClientError):
+            async with aclosing(stream):
+                async for _ in stream:
+                    event_seen.set()
 
     async def look_then_wait() -> bool:
         nonlocal event_seen

@@ -37,7 +37,7 @@ def wait_for_run(connection: Connection, name: str, run_id: str, timeout_s: floa
     from hivemind.deploying.waits.polling import look_until
 
     async def work(client: Client) -> dict[str, Any]:
-        run: dict[str, Any] = {}
+        run: dict[str, Any] = {"finished_at": None}
 
         async def look() -> bool:
             nonlocal run

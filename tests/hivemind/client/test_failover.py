@@ -70,3 +70,11 @@ def test_pauses_grow_and_are_bounded() -> None:
     pauses = [attempts.pause_s(BUSY, 0.0) or 0.0 for _ in range(30)]
     assert max(pauses) <= LONGEST_PAUSE_S
     assert pauses[0] <= 0.1 < max(pauses[10:])
+
+
+@pytest.mark.parametrize("second", [BROKEN, BUSY])
+def test_a_slow_server_does_not_cost_the_next_one_its_attempt(second: Failure) -> None:
+    attempts = _attempts(servers=3)
+    assert attempts.pause_s(BUSY, 0.0) is not None
+    assert attempts.pause_s(second, 30.0) is not None
+    assert attempts.pause_s(BUSY, 31.0) is None

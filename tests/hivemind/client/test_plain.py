@@ -165,7 +165,7 @@ def test_the_next_server_answers_for_one_that_is_gone() -> None:
 @pytest.mark.parametrize("run", [of_client, of_plain])
 def test_a_server_with_tls_closes_the_connection(run: Callable[..., Any]) -> None:
     with pytest.raises(ServerUnreachable, match=r"without sending a response\. Does it use TLS\?"):
-        run(output, Server(BROKEN).url)
+        run(output, Server(BROKEN).url, retry_for_s=0)
 
 
 @pytest.fixture

@@ -30,3 +30,13 @@ def test_data_of_several_lines() -> None:
     assert _taken(Lines(None), 'event: node.left\ndata:{\ndata: "a": 1}\n\n') == [
         ClientEvent(None, "node_left", {"a": 1})
     ]
+
+
+def test_wherever_a_stream_breaks_it_resumes_after_the_last_complete_event() -> None:
+    data = "".join(f'event: node.left\nid: e.{n}.0\ndata: {{"a": "\u2028\x85"}}\n\n' for n in (1, 2)).encode()
+    for cut in range(len(data) + 1):
+        lines = Lines("e.0.0")
+        events = list(filter(None, map(lines.take, lines.split(data[:cut]))))
+        assert lines.last_id == f"e.{len(events)}.0"
+        events += filter(None, map(lines.take, lines.split(data[cut:])))
+        assert [event.data for event in events] == [{"a": "\u2028\x85"}] * 2

@@ -344,7 +344,7 @@ def _print_log(session: Session, name: str, run_id: str, *, follow: bool, to_std
                     reason = part["message"] if part["ended"] else ""
                     return bool(part["ended"]) or not follow
 
-        await look_until(is_complete)
+        await (look_until(is_complete) if follow else is_complete())
         return reason
 
     return session.run(work)

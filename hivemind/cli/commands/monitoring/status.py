@@ -158,6 +158,7 @@ def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
 
     async def until_ready(client: Client) -> str | None:
         problem: str | None = "no answer yet"
+        client.continuity = None  # This wait reports outages itself.
 
         async def look() -> bool:
             nonlocal problem

@@ -1,0 +1,140 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""Carries a request or a stream over failures: pauses, and moves it to a node that is up to date."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from hivemind.client.answers import RETRYABLE
+from hivemind.client.continuity import OUTAGE_S, is_outage, is_rate_limit, read_index
+from hivemind.client.errors import ApiError, ServerUnreachable, is_stale
+from hivemind.client.failover import Attempts, Failure, failure_of
+
+if TYPE_CHECKING:
+    from hivemind.client._sync.requests import SyncRequests
+
+_OUTAGE_PAUSE_S = 1.0
+_QUIET_S = 2.0
+"""Shorter outages are not reported to the user."""
+
+
+class SyncRetries:
+    """The attempts of one request, or of one reconnection of a stream, in a ``with`` statement.
+
+    Args:
+        is_long: whether the request waits for work that takes long, so that a broken connection counts as an outage.
+        is_resuming: whether a stream has worked before, so that every retryable status counts as an outage.
+    """
+
+    def __init__(self, client: SyncRequests, *, is_long: bool = False, is_resuming: bool = False) -> None:
+        self._client = client
+        self._continuity = continuity = client.continuity
+        self._is_long = is_long
+        self._is_resuming = is_resuming
+        self._is_patient = continuity is not None and (continuity.has_contact or is_resuming)
+        self._least_index = 0 if continuity is None else continuity.index
+        self._attempts: Attempts | None = None
+        self._left: set[str] = set()
+        self._failed_at_s: float | None = None
+        self._paused_s = 0.0
+        self._has_reported = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        # After a timeout or Ctrl-C during an outage, the command's next request must not wait all over again.
+        if error is not None and self._failed_at_s is not None and self._continuity is not None:
+            self._continuity.has_contact = False
+
+    def accept(
+        self, server: str, headers: Mapping[str, str], *, is_read: bool = True, may_be_stale: bool = False
+    ) -> bool:
+        """Return whether to use a successful response. If not, the request can be repeated at once.
+
+        `may_be_stale`: whether a stale response is better than waiting, as with logs.
+
+        Raises:
+            ServerUnreachable: the command needs current state, and no node had it for `OUTAGE_S`.
+        """
+        index = read_index(headers)
+        is_older = self._is_patient and index is not None and index < self._least_index
+        if is_read and (is_stale(headers) or is_older):
+            if self._is_patient and not may_be_stale:
+                problem = ServerUnreachable(f"{server}: its state is stale")
+                if not self._wait_for_cluster(server, problem):
+                    raise problem
+                return False
+            if self._leave_stale(server):
+                return False
+        self._failed_at_s = None
+        if self._continuity is not None:
+            self._continuity.record(server, headers)
+        return True
+
+    def recover(self, server: str, error: ApiError | ServerUnreachable) -> None:
+        """Return when the request should be repeated. Otherwise raises `error`."""
+        if not self._prepare_retry(server, error):
+            raise error
+
+    def _prepare_retry(self, server: str, error: ApiError | ServerUnreachable) -> bool:
+        if isinstance(error, ServerUnreachable):
+            self._is_patient |= self._continuity is not None and self._is_long and not error.refused
+            if self._is_patient and is_outage(error):
+                return self._wait_for_cluster(server, error)
+            return self._try_next(server, failure_of(error), 0.0)
+        if self._continuity is not None and is_rate_limit(error):
+            return self._wait(max(error.after_s, _OUTAGE_PAUSE_S), f"waiting for the rate limit of {server}")
+        is_retryable = error.status in RETRYABLE
+        if self._is_patient and (is_outage(error) or (self._is_resuming and is_retryable)):
+            return self._wait_for_cluster(server, error)
+        if error.stale and self._leave_stale(server):
+            return True
+        # An earlier attempt may have succeeded, which a stale node cannot know.
+        is_in_doubt = error.stale and self._attempts is not None and error.status in (404, 409, 412)
+        if is_retryable or is_in_doubt:
+            return self._try_next(server, Failure.BUSY, error.after_s)
+        self._failed_at_s = None
+        return False
+
+    def _try_next(self, server: str, failure: Failure, after_s: float) -> bool:
+        self._attempts = self._attempts or self._client._attempts()
+        pause_s = self._attempts.pause_s(failure, time.monotonic(), after_s)
+        if pause_s is None:
+            return False
+        self._client._servers.leave(server)
+        self._client._pause(pause_s)
+        return True
+
+    def _leave_stale(self, server: str) -> bool:
+        """Move to a current node, but only once from each server, so that nodes cannot pass a request around."""
+        is_first = server not in self._left
+        self._left.add(server)
+        return is_first and self._client._move_to_current(server)
+
+    def _wait_for_cluster(self, server: str, error: ApiError | ServerUnreachable) -> bool:
+        pause_s = min(_OUTAGE_PAUSE_S, max(0.1, self._paused_s))
+        if not self._wait(pause_s, f"waiting for the server to answer again ({error})"):
+            return False
+        if is_outage(error):
+            self._client._move_to_current(server)
+        return True
+
+    def _wait(self, pause_s: float, remark: str) -> bool:
+        """Pause, unless that would take the request beyond `OUTAGE_S`."""
+        now_s = time.monotonic()
+        if self._failed_at_s is None:
+            self._failed_at_s = now_s
+        self._paused_s = max(self._paused_s, now_s - self._failed_at_s) + pause_s
+        if self._paused_s > OUTAGE_S:
+            return False
+        if self._paused_s > _QUIET_S and not self._has_reported and self._continuity is not None:
+            self._has_reported = True
+            self._continuity.report(remark)
+        self._client._pause(pause_s)
+        return True
