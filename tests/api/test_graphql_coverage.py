@@ -117,6 +117,7 @@ WITHOUT = {
     "GET /nodes/{node_id}/survival": "likewise",
     "GET /cluster/backup": BYTES,
     "GET /metrics": BYTES,
+    "GET /health/ready": "load balancers read its status code",
     "GET /metrics/targets": "Prometheus asks for it",
     "GET /containers/{container_id}/metrics": BYTES,
     "GET /history": ON_DEMAND,

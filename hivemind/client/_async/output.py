@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, aclosing
-from typing import TYPE_CHECKING, Protocol, Self
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing
+from typing import Protocol, Self
 
 import msgspec
 
-from hivemind.client._async.retries import AsyncRetries
+from hivemind.client._async.retries import AsyncFailover, AsyncRetries
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.failover import STABLE_S
 from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, LogCursor, Piece
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
-    from hivemind.client.models import Scalar
 
 
 class AsyncPieces(Protocol):
@@ -27,6 +23,10 @@ class AsyncPieces(Protocol):
     async def __anext__(self) -> bytes: ...
 
     async def aclose(self) -> None: ...
+
+
+RequestLog = Callable[[Mapping[str, str]], AbstractAsyncContextManager[tuple[Mapping[str, str], AsyncPieces]]]
+"""Requests a log from the current server with the given headers, and yields the response's headers and pieces."""
 
 
 class AsyncOutput:
@@ -69,10 +69,9 @@ class AsyncLog:
 
     _output: AsyncOutput
 
-    def __init__(self, client: AsyncRequests, path: str, params: Mapping[str, Scalar]) -> None:
+    def __init__(self, client: AsyncFailover, request: RequestLog) -> None:
         self._client = client
-        self._path = path
-        self._params = params
+        self._request = request
         self._cursor = LogCursor()
         self._stack = AsyncExitStack()
         self._ready: list[Piece] = []
@@ -88,8 +87,7 @@ class AsyncLog:
             while True:
                 self._server = self._client.server
                 try:
-                    stream = self._client._pieces(self._path, self._params, headers)
-                    found, pieces = await self._stack.enter_async_context(stream)
+                    found, pieces = await self._stack.enter_async_context(self._request(headers))
                 except (ApiError, ServerUnreachable) as error:
                     await retries.recover(self._server, error)
                     continue

@@ -3,21 +3,79 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
-from hivemind.client.answers import RETRYABLE
-from hivemind.client.continuity import OUTAGE_S, is_outage, is_rate_limit, read_index
+from hivemind.client.answers import RETRYABLE, Answer
+from hivemind.client.continuity import OUTAGE_S, Continuity, is_outage, is_rate_limit, read_index
 from hivemind.client.errors import ApiError, ServerUnreachable, is_stale
-from hivemind.client.failover import Attempts, Failure, failure_of
+from hivemind.client.failover import Attempts, Failure, Servers, failure_of
 
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
-
+_PROBE_TIMEOUT_S = 2.0
 _OUTAGE_PAUSE_S = 1.0
 _QUIET_S = 2.0
 """Shorter outages are not reported to the user."""
+
+
+class AsyncFailover(ABC):
+    """The part of a client that chooses its server."""
+
+    def __init__(self, urls: Sequence[str], retry_for_s: float, continuity: Continuity | None) -> None:
+        self._servers = Servers(urls)
+        self._retry_for_s = retry_for_s
+        self._next_probe_s = 0.0
+        self.continuity = continuity
+        if continuity is not None and continuity.server is not None:
+            self._servers.move_to(continuity.server)
+
+    @property
+    def server(self) -> str:
+        """The server that gets the next request."""
+        return self._servers.current
+
+    async def _move_to_current(self, server: str) -> bool:
+        """Leave `server` for a node that has a leader. Returns False, and stays, if there is none."""
+        if server != self._servers.current:
+            return True
+        began_s = time.monotonic()
+        if began_s < self._next_probe_s or not self._retry_for_s:
+            return False
+        spares = () if self.continuity is None else self.continuity.list_spares()
+        for other in dict.fromkeys((*self._servers.urls, *spares)):
+            if other != server and await self._is_current(other):
+                if self.continuity is not None and other != self._servers.current:
+                    self.continuity.report(f"note: {server} is unavailable; using {other}")
+                self._servers.move_to(other)
+                return True
+        # Machines that are off take long to probe, which must not slow down every read during an outage.
+        self._next_probe_s = 2 * time.monotonic() - began_s
+        return False
+
+    async def _is_current(self, server: str) -> bool:
+        try:
+            # Nodes before 0.6.0 have no readiness check.
+            answer = await self._send(server, "GET", f"{server}/api/health", None, {}, _PROBE_TIMEOUT_S)
+        except ServerUnreachable:
+            return False
+        return answer.status_code == 200 and not is_stale(answer.headers)
+
+    def _attempts(self) -> Attempts:
+        # Imported here, as most requests are answered at once.
+        from random import Random
+
+        return Attempts(len(self._servers.urls), self._retry_for_s, Random())
+
+    @abstractmethod
+    async def _send(
+        self, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], timeout_s: float
+    ) -> Answer:
+        """Send a request once. Raises ServerUnreachable."""
+
+    @abstractmethod
+    async def _pause(self, seconds: float) -> None:
+        """Wait before a repetition."""
 
 
 class AsyncRetries:
@@ -28,7 +86,7 @@ class AsyncRetries:
         is_resuming: whether a stream has worked before, so that every retryable status counts as an outage.
     """
 
-    def __init__(self, client: AsyncRequests, *, is_long: bool = False, is_resuming: bool = False) -> None:
+    def __init__(self, client: AsyncFailover, *, is_long: bool = False, is_resuming: bool = False) -> None:
         self._client = client
         self._continuity = continuity = client.continuity
         self._is_long = is_long

@@ -4,20 +4,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING, Protocol, Self
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, closing
+from typing import Protocol, Self
 
 import msgspec
 
-from hivemind.client._sync.retries import SyncRetries
+from hivemind.client._sync.retries import SyncFailover, SyncRetries
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.failover import STABLE_S
 from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, LogCursor, Piece
-
-if TYPE_CHECKING:
-    from hivemind.client._sync.requests import SyncRequests
-    from hivemind.client.models import Scalar
 
 
 class SyncPieces(Protocol):
@@ -28,6 +24,10 @@ class SyncPieces(Protocol):
     def __next__(self) -> bytes: ...
 
     def close(self) -> None: ...
+
+
+RequestLog = Callable[[Mapping[str, str]], AbstractContextManager[tuple[Mapping[str, str], SyncPieces]]]
+"""Requests a log from the current server with the given headers, and yields the response's headers and pieces."""
 
 
 class SyncOutput:
@@ -70,10 +70,9 @@ class SyncLog:
 
     _output: SyncOutput
 
-    def __init__(self, client: SyncRequests, path: str, params: Mapping[str, Scalar]) -> None:
+    def __init__(self, client: SyncFailover, request: RequestLog) -> None:
         self._client = client
-        self._path = path
-        self._params = params
+        self._request = request
         self._cursor = LogCursor()
         self._stack = ExitStack()
         self._ready: list[Piece] = []
@@ -89,8 +88,7 @@ class SyncLog:
             while True:
                 self._server = self._client.server
                 try:
-                    stream = self._client._pieces(self._path, self._params, headers)
-                    found, pieces = self._stack.enter_context(stream)
+                    found, pieces = self._stack.enter_context(self._request(headers))
                 except (ApiError, ServerUnreachable) as error:
                     retries.recover(self._server, error)
                     continue

@@ -4,21 +4,19 @@
 from __future__ import annotations
 
 import os
-import time
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from hivemind.client._sync.retries import SyncRetries
+from hivemind.client._sync.retries import SyncFailover, SyncRetries
 from hivemind.client.address import USER_AGENT, address
 from hivemind.client.answers import Answer, Response, checked, response_of
 from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
-from hivemind.client.errors import ApiError, ServerUnreachable, is_stale
-from hivemind.client.failover import Attempts, Servers
+from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.trust import urls_for
 
 if TYPE_CHECKING:
@@ -27,10 +25,9 @@ if TYPE_CHECKING:
     from hivemind.client.multiplexed import Piece
 
 CONNECT_TIMEOUT_S = 5.0
-_PROBE_TIMEOUT_S = 2.0
 
 
-class SyncRequests(ABC):
+class SyncRequests(SyncFailover):
     """Sends requests to one of `servers`, and to the next one when that fails. Paths are relative to ``/api``
     and may have a query, to which parameters are added.
 
@@ -57,21 +54,11 @@ class SyncRequests(ABC):
         ca: str | None = None,
         continuity: Continuity | None = None,
     ) -> None:
-        self._servers = Servers(urls_for(servers, ca))
+        super().__init__(urls_for(servers, ca), retry_for_s, continuity)
         self._ca = ca
         self.credentials = credentials
         self.namespace = namespace
-        self._retry_for_s = retry_for_s
         self._timeout_s = timeout_s
-        self._next_probe_s = 0.0
-        self.continuity = continuity
-        if continuity is not None and continuity.server is not None:
-            self._servers.move_to(continuity.server)
-
-    @property
-    def server(self) -> str:
-        """The server that gets the next request."""
-        return self._servers.current
 
     def request(
         self,
@@ -128,7 +115,7 @@ class SyncRequests(ABC):
         # Imported here, as most commands read no log.
         from hivemind.client._sync.output import SyncLog
 
-        with closing(SyncLog(self, path, params)) as log:
+        with closing(SyncLog(self, lambda headers: self._pieces(path, params, headers))) as log:
             log.open()
             yield log
 
@@ -162,54 +149,12 @@ class SyncRequests(ABC):
                 if retries.accept(server, answer.headers, is_read=method == "GET"):
                     return answer
 
-    def _move_to_current(self, server: str) -> bool:
-        """Leave `server` for a node that has a leader. Returns False, and stays, if there is none."""
-        if server != self._servers.current:
-            return True
-        began_s = time.monotonic()
-        if began_s < self._next_probe_s or not self._retry_for_s:
-            return False
-        spares = () if self.continuity is None else self.continuity.list_spares()
-        for other in dict.fromkeys((*self._servers.urls, *spares)):
-            if other != server and self._is_current(other):
-                if self.continuity is not None and other != self._servers.current:
-                    self.continuity.report(f"note: {server} is unavailable; using {other}")
-                self._servers.move_to(other)
-                return True
-        # Machines that are off take long to probe, which must not slow down every read during an outage.
-        self._next_probe_s = 2 * time.monotonic() - began_s
-        return False
-
-    def _is_current(self, server: str) -> bool:
-        try:
-            # Nodes before 0.6.0 have no readiness check.
-            answer = self._send(server, "GET", f"{server}/api/health", None, {}, _PROBE_TIMEOUT_S)
-        except ServerUnreachable:
-            return False
-        return answer.status_code == 200 and not is_stale(answer.headers)
-
-    def _attempts(self) -> Attempts:
-        # Imported here, as most requests are answered at once.
-        from random import Random
-
-        return Attempts(len(self._servers.urls), self._retry_for_s, Random())
-
     def _headers(self) -> dict[str, str]:
         headers = {"User-Agent": USER_AGENT}
         return headers if self.credentials is None else {**headers, "Authorization": self.credentials.header}
-
-    @abstractmethod
-    def _send(
-        self, server: str, method: str, url: str, content: bytes | None, headers: Mapping[str, str], timeout_s: float
-    ) -> Answer:
-        """Send a request once. Raises ServerUnreachable."""
 
     @abstractmethod
     def _pieces(
         self, path: str, params: Mapping[str, Scalar], headers: Mapping[str, str]
     ) -> AbstractContextManager[tuple[Mapping[str, str], SyncPieces]]:
         """The headers and the pieces of a streamed answer. Raises as `request`."""
-
-    @abstractmethod
-    def _pause(self, seconds: float) -> None:
-        """Wait before a repetition."""
