@@ -97,7 +97,7 @@ func (c *Client) upload(ctx context.Context, path string, query url.Values, data
 	if err != nil {
 		return err
 	}
-	if err := errorOf(response.StatusCode, content); err != nil {
+	if err := errorOf(response, content); err != nil {
 		return err
 	}
 	envelope := struct{ Data any }{answer}
@@ -134,7 +134,7 @@ func (c *Client) BuildImage(
 		if err != nil {
 			return "", err
 		}
-		return "", errorOf(response.StatusCode, content)
+		return "", errorOf(response, content)
 	}
 	events := json.NewDecoder(response.Body)
 	for {

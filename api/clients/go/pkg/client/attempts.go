@@ -19,12 +19,14 @@ func retryable(status int) bool {
 }
 
 // attempts decides whether a failed request is repeated, and after how long. The attempts end retryFor after the first
-// failure, or at once if every server refuses the connection at the first attempt.
+// failure, or at once if every server refuses the connection at the first attempt. Otherwise each server gets an
+// attempt, even if one that is frozen has used up the time.
 type attempts struct {
 	servers         int
 	retryFor        time.Duration
 	deadline        time.Time
 	failures        int
+	moves           int
 	notOnlyRefusals bool
 }
 
@@ -43,8 +45,9 @@ func (a *attempts) pause(err error, answer *http.Response, now time.Time) (time.
 		return 0, a.failures < a.servers
 	}
 	a.notOnlyRefusals = true
-	if err != nil && a.failures < a.servers {
-		return 0, now.Before(a.deadline)
+	untried := a.failures < a.servers && a.retryFor > 0
+	if err != nil && untried {
+		return 0, true
 	}
 	doublings := a.failures - 1
 	if doublings > 10 {
@@ -58,7 +61,7 @@ func (a *attempts) pause(err error, answer *http.Response, now time.Time) (time.
 	if asked := retryAfter(answer); asked > pause {
 		pause = asked
 	}
-	return pause, !now.Add(pause).After(a.deadline)
+	return pause, (untried && pause <= a.retryFor) || !now.Add(pause).After(a.deadline)
 }
 
 // refused says whether there was no connection, so that the server did not get the request.

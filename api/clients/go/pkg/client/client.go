@@ -5,7 +5,7 @@
 //
 // It authenticates with the token in HIVEMIND_TOKEN, or else with the one that `hivemind login` stored in
 // ~/.hivemind/token. A failed request is repeated at the next server. Writes carry an Idempotency-Key, so that a
-// repeated one takes effect once.
+// repeated one takes effect once. A stale response is returned only if no other server is up to date.
 package client
 
 import (
@@ -46,6 +46,7 @@ type Client struct {
 	mutex     sync.Mutex
 	turn      int
 	namespace string
+	nextProbe time.Time
 }
 
 // Error is an error that the API answered.
@@ -53,6 +54,8 @@ type Error struct {
 	Status  int
 	Code    string
 	Message string
+	// Stale says that the node's state may be out of date, so that a 404, for example, is unconfirmed.
+	Stale bool
 }
 
 func (e *Error) Error() string {
@@ -156,22 +159,16 @@ func (c *Client) ask(ctx context.Context, method, path string, query url.Values,
 	for {
 		server := c.server()
 		answer, response, err := c.once(ctx, server, method, path, query, content, key)
-		if err == nil && !retryable(response.StatusCode) {
-			return answer, errorOf(response.StatusCode, answer)
-		}
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		pause, again := attempts.pause(err, response, time.Now())
-		if !again {
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", server, err)
+		if err != nil {
+			err = fmt.Errorf("%s: %w", server, err)
+		} else if err = errorOf(response, answer); err == nil {
+			if method == http.MethodGet && c.leaveStale(ctx, attempts, server, response) {
+				continue
 			}
-			return nil, errorOf(response.StatusCode, answer)
+			return answer, nil
 		}
-		c.leave(server)
-		if err := wait(ctx, pause); err != nil {
-			return nil, err
+		if err := c.retry(ctx, attempts, server, response, err); err != nil {
+			return answer, err
 		}
 	}
 }
@@ -217,6 +214,8 @@ func (c *Client) request(
 	if err != nil {
 		return nil, err
 	}
+	// By this name, nodes give reads a larger rate limit.
+	request.Header.Set("User-Agent", "hivemind-client")
 	if content != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
@@ -243,7 +242,8 @@ func (c *Client) leave(server string) {
 	}
 }
 
-func errorOf(status int, content []byte) error {
+func errorOf(response *http.Response, content []byte) error {
+	status := response.StatusCode
 	if status < 400 {
 		return nil
 	}
@@ -251,9 +251,9 @@ func errorOf(status int, content []byte) error {
 		Error struct{ Code, Message string }
 	}
 	if err := json.Unmarshal(content, &envelope); err != nil || envelope.Error.Code == "" {
-		return &Error{status, "not_json", fmt.Sprintf("the server answered %d", status)}
+		return &Error{status, "not_json", fmt.Sprintf("the server answered %d", status), stale(response)}
 	}
-	return &Error{status, envelope.Error.Code, envelope.Error.Message}
+	return &Error{status, envelope.Error.Code, envelope.Error.Message, stale(response)}
 }
 
 func newKey() (string, error) {

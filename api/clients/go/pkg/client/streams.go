@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -14,9 +15,8 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// silence is the time without data after which the server of a stream of events counts as lost. It sends data every
-// 15 s.
-const silence = 45 * time.Second
+// silence is the time without data after which the server of a stream counts as lost. It sends a heartbeat every 15 s.
+var silence = 20 * time.Second
 
 // EventFilter selects events by type and resource; empty lists select all. Events after the id Since are sent, by
 // default only new ones.
@@ -26,13 +26,13 @@ type EventFilter struct {
 	Since     string
 }
 
-// Events calls on for each event, until on returns an error, ctx is done, or no server can be reached. A broken stream
-// is resumed at another server, after the last event.
+// Events calls on for each event, until on returns an error, ctx is done, or no server can be reached. If the server
+// fails, freezes or loses its leader, the stream is resumed at another one, after the last event.
 func (c *Client) Events(ctx context.Context, filter EventFilter, on func(types.Event) error) error {
 	since := filter.Since
 	attempts := c.attempts()
 	for {
-		server, place := c.server(), since
+		server, place, began := c.server(), since, time.Now()
 		query := eventQuery(filter)
 		if since != "" {
 			query.Set("since", since)
@@ -41,21 +41,11 @@ func (c *Client) Events(ctx context.Context, filter EventFilter, on func(types.E
 		if stopped != nil {
 			return stopped
 		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if since != place {
+		wasOpen := answer != nil && answer.StatusCode == http.StatusOK
+		if since != place || (wasOpen && time.Since(began) >= stable) {
 			attempts = c.attempts()
 		}
-		if refusal, is := failure.(*Error); is && !retryable(refusal.Status) {
-			return failure
-		}
-		pause, again := attempts.pause(failure, answer, time.Now())
-		if !again {
-			return failure
-		}
-		c.leave(server)
-		if err := wait(ctx, pause); err != nil {
+		if err := c.retry(ctx, attempts, server, answer, failure); err != nil {
 			return err
 		}
 	}
@@ -76,11 +66,7 @@ func eventQuery(filter EventFilter) url.Values {
 func (c *Client) follow(
 	ctx context.Context, server string, query url.Values, since *string, on func(types.Event) error,
 ) (answer *http.Response, failure, stopped error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watchdog := time.AfterFunc(silence, cancel)
-	defer watchdog.Stop()
-	answer, body, err := c.open(ctx, server, "/stream/events", query)
+	answer, body, err := c.watch(ctx, server, "/stream/events", query, nil)
 	if err != nil {
 		return answer, err, nil
 	}
@@ -88,17 +74,17 @@ func (c *Client) follow(
 	reader := bufio.NewReader(body)
 	event := types.Event{}
 	var data []string
+	id := *since
 	for {
 		line, err := reader.ReadString('\n')
 		if err != nil {
 			return answer, err, nil
 		}
-		watchdog.Reset(silence)
 		name, value, _ := strings.Cut(strings.TrimRight(line, "\r\n"), ":")
 		value = strings.TrimPrefix(value, " ")
 		switch name {
 		case "id":
-			*since = value
+			id = value
 		case "event":
 			event.Type = strings.Replace(value, ".", "_", 1)
 		case "data":
@@ -107,6 +93,8 @@ func (c *Client) follow(
 		if strings.TrimRight(line, "\r\n") != "" {
 			continue
 		}
+		// Not before: a stream that breaks within an event must be resumed before that event.
+		*since = id
 		if len(data) > 0 {
 			event.ID = *since
 			if err := json.Unmarshal([]byte(strings.Join(data, "\n")), &event.Data); err != nil {
@@ -164,10 +152,7 @@ func (c *Client) Logs(ctx context.Context, containerID string, options LogOption
 
 // FollowLogs streams the lines of a container. The caller must close the stream.
 func (c *Client) FollowLogs(ctx context.Context, containerID string, options LogOptions) (io.ReadCloser, error) {
-	query := options.query()
-	query.Set("follow", "true")
-	_, body, err := c.open(ctx, c.server(), "/containers/"+part(containerID)+"/logs", query)
-	return body, err
+	return c.followLog(ctx, "/containers/"+part(containerID)+"/logs", options)
 }
 
 // AppLogs gets the logs of all replicas of an app. Each line begins with the name of its container.
@@ -179,10 +164,7 @@ func (c *Client) AppLogs(ctx context.Context, name string, options LogOptions) (
 
 // FollowAppLogs streams the lines of all replicas of an app. The caller must close the stream.
 func (c *Client) FollowAppLogs(ctx context.Context, name string, options LogOptions) (io.ReadCloser, error) {
-	query := options.query()
-	query.Set("follow", "true")
-	_, body, err := c.open(ctx, c.server(), "/apps/"+part(name)+"/logs", query)
-	return body, err
+	return c.followLog(ctx, "/apps/"+part(name)+"/logs", options)
 }
 
 // RunLogs gets the logs of all containers of a run. Each line begins with the name of its container.
@@ -195,10 +177,7 @@ func (c *Client) RunLogs(ctx context.Context, job, id string, options LogOptions
 // FollowRunLogs streams the lines of all containers of a run until the run is finished. The caller must close the
 // stream.
 func (c *Client) FollowRunLogs(ctx context.Context, job, id string, options LogOptions) (io.ReadCloser, error) {
-	query := options.query()
-	query.Set("follow", "true")
-	_, body, err := c.open(ctx, c.server(), "/jobs/"+part(job)+"/runs/"+part(id)+"/logs", query)
-	return body, err
+	return c.followLog(ctx, "/jobs/"+part(job)+"/runs/"+part(id)+"/logs", options)
 }
 
 // open sends a GET request and returns the body of its answer as a stream.
@@ -209,6 +188,10 @@ func (c *Client) open(
 	if err != nil {
 		return nil, nil, err
 	}
+	return c.stream(request)
+}
+
+func (c *Client) stream(request *http.Request) (*http.Response, io.ReadCloser, error) {
 	answer, err := c.http.Do(request)
 	if err != nil {
 		return nil, nil, err
@@ -219,7 +202,53 @@ func (c *Client) open(
 		if err != nil {
 			return answer, nil, err
 		}
-		return answer, nil, errorOf(answer.StatusCode, content)
+		return answer, nil, errorOf(answer, content)
 	}
 	return answer, answer.Body, nil
+}
+
+var errSilent = errors.New("the server has stopped sending heartbeats")
+
+// watchedBody fails a Read that gets no data for the time of silence.
+type watchedBody struct {
+	body   io.ReadCloser
+	cancel context.CancelFunc
+}
+
+// watch opens a stream that has heartbeats.
+func (c *Client) watch(
+	ctx context.Context, server, path string, query url.Values, header http.Header,
+) (*http.Response, *watchedBody, error) {
+	request, err := c.request(ctx, server, http.MethodGet, path, query, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	for name, values := range header {
+		request.Header[name] = values
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	watchdog := time.AfterFunc(silence, cancel)
+	answer, body, err := c.stream(request.WithContext(ctx))
+	if !watchdog.Stop() {
+		err = errSilent
+	}
+	if err != nil {
+		cancel()
+		return answer, nil, err
+	}
+	return answer, &watchedBody{body, cancel}, nil
+}
+
+func (w *watchedBody) Read(buffer []byte) (int, error) {
+	watchdog := time.AfterFunc(silence, w.cancel)
+	count, err := w.body.Read(buffer)
+	if !watchdog.Stop() {
+		err = errSilent
+	}
+	return count, err
+}
+
+func (w *watchedBody) Close() error {
+	w.cancel()
+	return w.body.Close()
 }
