@@ -51,11 +51,11 @@ virtual mkfs.ext4 e2fsprogs
 conda_programs='
 full trivy trivy=0.70
 full gitea gitea=1.25
+full sops go-sops=3.13 sops
 full postgres18 postgresql=18 postgres
 soak postgres14 postgresql=14 postgres
 soak traefik traefik=3.7
 soak compose docker-compose=5.5
-soak sops go-sops=3.13 sops
 '
 
 # Prints the lines of a table that the tier needs, without their first column.

@@ -37,6 +37,7 @@ from tests.support.pools import PoolMaker, why_no_btrfs
 from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
 from tests.support.scheduling import ByDuration
+from tests.support.sops import why_no_sops
 from tests.support.staggered_collection import StaggeredCollection
 from tests.support.steady_clock import run_steadily
 from tests.support.stray_cancellation import StrayCancellation
@@ -100,6 +101,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "lego": ("lego and Knot DNS", why_no_lego),
         "pebble": ("Pebble, an ACME server", why_no_pebble),
         "prometheus": ("Prometheus", why_no_prometheus),
+        "sops": ("SOPS", why_no_sops),
         "trivy": ("Trivy", why_no_trivy),
     }
     for marker, (what, _) in requirements.items():

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
+from api.formats.apply.decrypted import DecryptedValue, DecryptedValues
 from api.formats.apply.deploying import DeployedObject
 from api.formats.apply.wanted import OWNER
 from api.formats.compose.stack_variables import list_secret_variables
@@ -123,6 +124,7 @@ class HelmChangeBody(ChartSource, frozen=True, kw_only=True, forbid_unknown_fiel
     """A chart and how it is installed.
 
     Attributes:
+        decrypted: the parts of `values` that came from encrypted files.
         description: for the history.
         hooks: whether the hooks of the chart run.
         timeout: how long each hook may take.
@@ -132,6 +134,7 @@ class HelmChangeBody(ChartSource, frozen=True, kw_only=True, forbid_unknown_fiel
     """
 
     values: dict[str, Any] = field(default_factory=dict)
+    decrypted: DecryptedValues = field(default_factory=list)
     description: str = ""
     hooks: bool = True
     timeout: Duration = "5m"
@@ -255,7 +258,7 @@ async def get_release(call: Call) -> Response:
     progress = read_progress(secret)
     is_over = number == secret.version and not is_under_way(state, progress)
     secrets = hiding.find_secret_values(revision.objects)
-    variables = {value for _, value in list_secret_variables(call, namespace)}
+    variables = _list_secret_values(call, namespace, revision)
     answer = HelmReleaseDetail(
         name=name,
         namespace=namespace,
@@ -349,9 +352,16 @@ async def upgrade(call: Call) -> Response:
     made = await render_chart(
         call, body, name=name, namespace=namespace, values=values, revision=number, known=present.objects
     )
+    body = replace(body, decrypted=list(dict.fromkeys([*body.decrypted, *_list_reused(present, values)])))
     revision = _make_revision(call, body, values, made, "upgrade", number)
     change = Change(call, secret, namespace, name, revision, "upgrade", _make_options(body))
     return await _change_release(call, change, body, "Release upgraded successfully")
+
+
+def _list_reused(present: Revision, values: dict[str, Any]) -> list[DecryptedValue]:
+    """Return the decrypted values of `present` that the next revision keeps, so that they stay secret."""
+    reused = hiding.select_contained(present.decrypted_texts, values)
+    return [each for each in present.decrypted if each.value in reused]
 
 
 async def rollback(call: Call) -> Response:
@@ -400,6 +410,10 @@ async def test(call: Call) -> Response:
         missing = f"no test {', '.join(unknown)}; there are: {', '.join(tests)}" if tests else "no tests"
         raise InvalidRequest(f"{'names: ' if tests else ''}release {name!r} has {missing}")
     chosen = [hook.document for hook in tests.values() if body.names is None or hook.name in body.names]
+    # The tests may use these, and those with decrypted values are not among the config files of the namespace.
+    chosen += [
+        each for each in revision.objects if revision.decrypted and each["kind"] == "ConfigMap" and not is_hook(each)
+    ]
     options = Options(hook_timeout_s=_parse_seconds(body.timeout))
     rely_on(call, secret, secret.namespace, find_deployed_number(secret))
     change = Change(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
@@ -421,6 +435,7 @@ def _make_revision(
         updated_at=format_utc(call.now_s),
         reason=reason,
         description=body.description,
+        decrypted=body.decrypted,
     )
 
 
@@ -469,8 +484,12 @@ async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
     return change.done.is_set()
 
 
+def _list_secret_values(call: Call, namespace: str, revision: Revision) -> set[str]:
+    return {*revision.decrypted_texts, *(value for _, value in list_secret_variables(call, namespace))}
+
+
 def _hide_in_notes(call: Call, namespace: str, revision: Revision) -> str:
-    variables = {value for _, value in list_secret_variables(call, namespace)}
+    variables = _list_secret_values(call, namespace, revision)
     return hiding.hide_in_text(revision.notes, hiding.find_secret_values(revision.objects) | variables)
 
 

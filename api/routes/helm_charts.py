@@ -138,10 +138,12 @@ async def template(call: Call) -> Response:
     call.identity.authorise_in(SEE_ENV, namespace)
     secret = find_release_secret(call.state, namespace, body.name)
     number, known, present = 1, [], {}
+    decrypted: set[str] = set()
     if secret is not None:
         call.identity.authorise_in(SEE_VALUES, namespace)
         deployed = load_revision(call, secret, find_deployed_number(secret))
         number, known, present = secret.version + 1, deployed.objects, deployed.values
+        decrypted = deployed.decrypted_texts
     values = hiding.restore_hidden(body.values, present)
     made = await render_chart(
         call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known
@@ -150,6 +152,7 @@ async def template(call: Call) -> Response:
     secrets = hiding.find_generated(known, body.values)
     # The values that the client has sent as hidden are in the objects now.
     variables = set() if secret is None else {value for _, value in list_secret_variables(call, namespace)}
+    variables |= decrypted - hiding.select_contained(decrypted, body.values)
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,

@@ -299,6 +299,8 @@ ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
 STORED_RESPONSES = 6
 """From this level on, the cluster stores the responses of requests with an Idempotency-Key."""
+DECRYPTED_VALUES = 6
+"""From this level on, the stored files of a stack keep decrypted values apart, and have references to them."""
 CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
 INPUT_AUTHORS = 6

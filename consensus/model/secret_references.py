@@ -14,6 +14,8 @@ VARIABLES_SECRET = "hivemind.variables"
 """The secret with the values for the references in a namespace's files, in the form of ``.env``."""
 SHORTEST = 4
 """A shorter value is in too many texts by chance. The logs of runs have the same limit."""
+SHORTEST_NUMBER = 6
+"""Numbers with fewer digits are ports, sizes and counts rather than passwords."""
 EXPANDED_FIELDS = frozenset({
     "command", "args", "entrypoint", "env", "labels", "health_check", "startup_check", "readiness_check", "post_start",
     "pre_stop", "http", "path", "headers", "update_strategy", "hooks", "pre", "post", "rollback",

@@ -23,5 +23,7 @@ outcome.py          waits for a stack's deploy, and then finishes it or takes it
 project.py          deploys a compose project, or plans that
 project_files.py    reads a compose project with the local files that it mounts
 services.py         which services of a compose project are deployed, and with how many replicas
+decrypted_variables.py  lists the variables of a compose project that came from encrypted files
+sops_documents.py   rewrites the JSON and YAML documents of SOPS with their decrypted values
 sops.py             decrypts the files that SOPS has encrypted
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,15 @@ def send(
     connection: Connection, method: str, path: str, body: dict[str, Any] | None = None, **query: Any
 ) -> dict[str, Any]:
     """Return the answer to a request. Raises ClientError."""
-    return dict(connection.ask(lambda client: client.request(method, path, body=body, params=query)).data)
+    from hivemind.client import ApiError
+    from hivemind.deploying.older_nodes import drop_decrypted
+
+    try:
+        return dict(connection.ask(lambda client: client.request(method, path, body=body, params=query)).data)
+    except ApiError as error:
+        if (plain := drop_decrypted(body or {}, error)) is None:
+            raise
+    return send(connection, method, path, plain, **query)
 
 
 def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
@@ -64,6 +73,25 @@ def load_values(file: str, keyring: Keyring | None = None) -> dict[str, Any]:
     if not isinstance(values, dict):
         raise click.UsageError(f"--values: {file}: expected a mapping")
     return values
+
+
+def describe_decrypted(keyring: Keyring) -> dict[str, Any]:
+    """Return the field of a request that lists the values which `load_values` has decrypted; nothing without any."""
+    from api.formats import go_yaml
+
+    def list_texts(value: Any, name: str) -> list[tuple[str, str]]:
+        if isinstance(value, dict):
+            return [pair for key, item in value.items() for pair in list_texts(item, key)]
+        if isinstance(value, list):
+            return [pair for item in value for pair in list_texts(item, name)]
+        return [(name, value)] if isinstance(value, str) else []
+
+    found = []
+    for key, text in chain.from_iterable(keyring.decrypted.values()):
+        # Without a key, the file was encrypted as a whole.
+        found += [(key, text)] if key else list_texts(go_yaml.load(text), "")
+    # Templates often trim the final newline of a block scalar.
+    return {"decrypted": [{"name": key, "value": text.strip()} for key, text in found]} if found else {}
 
 
 def install_or_upgrade(connection: Connection, name: str, body: dict[str, Any]) -> dict[str, Any]:

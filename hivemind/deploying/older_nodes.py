@@ -1,4 +1,4 @@
-"""Requests to nodes of older versions, which refuse newer query parameters, stages and fields of mounts."""
+"""Requests to nodes of older versions, which refuse newer query parameters, stages and fields."""
 
 from __future__ import annotations
 
@@ -15,6 +15,16 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _REFUSAL = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
 _NO_STAGES = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
+_NO_DECRYPTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
+
+
+def drop_decrypted(body: Mapping[str, Any], error: ApiError, *, quiet: bool = False) -> dict[str, Any] | None:
+    """Return `body` without the list of decrypted values if `error` says that the node does not know it; else None."""
+    if "decrypted" not in body or not _NO_DECRYPTED.search(str(error)):
+        return None
+    if not quiet:
+        warn("decrypted values are stored as plain text until the nodes are upgraded")
+    return _drop(body, "decrypted")
 
 
 def send_with_flag(send: Callable[..., T], name: str) -> T:
@@ -38,6 +48,8 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *
     except ApiError as error:
         if "stage" in body and _NO_STAGES.search(str(error)):
             return await put_stack(client, path, _drop(body, "stage"), quiet=quiet)
+        if (plain := drop_decrypted(body, error, quiet=quiet)) is not None:
+            return await put_stack(client, path, plain, quiet=quiet)
         if not _REFUSAL.search(str(error)):
             raise
     services, source = body["compose"]["services"], body["source"]

@@ -139,6 +139,7 @@ def _put(
 ) -> dict[str, Any]:
     body: dict[str, Any] = {"compose": project.deployed_document, "source": source, "dry_run": dry_run}
     # Released versions know neither null, nor `pull` and `stage`.
+    body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= {} if stage is None else {"stage": stage}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, quiet=quiet))

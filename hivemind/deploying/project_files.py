@@ -44,9 +44,11 @@ def read_project(
     from api.formats.compose.loader.mount_layout import list_local_mounts
     from api.formats.compose.loader.sources import collect_sources
     from api.views.stack import FOLDER_LABEL
+    from hivemind.deploying.decrypted_variables import add_decrypted
 
     contents: dict[Path, bytes] = {}
-    decrypt = (keyring or Keyring.from_environment(environment)).open
+    keyring = keyring or Keyring.from_environment(environment)
+    decrypt = keyring.open
 
     def remembered(path: Path) -> bytes:
         contents[path] = decrypt(path, read_file(path))
@@ -63,7 +65,7 @@ def read_project(
             profiles=profiles,
         )
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
-        project = check(project, folder)
+        project = check(add_decrypted(project, folder, contents, keyring), folder)
         if connection is not None and any(list_local_mounts(project, folder)):
             if ".." in chosen[0].parts and _mounts_node_paths(connection, project.name, folder):
                 # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.

@@ -12,12 +12,13 @@ import json
 import os
 import re
 from collections.abc import Callable, Mapping
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import click
-from msgspec import Struct
+from msgspec import Struct, field
+
+from consensus.model.secret_references import SHORTEST_NUMBER
 
 KEY_VARIABLE = "SOPS_AGE_KEY"
 _FILE_VARIABLE = "SOPS_AGE_KEY_FILE"
@@ -28,7 +29,6 @@ _TREE = re.compile(rb"""^\s*"?mac"?: *"?ENC\[AES256_GCM,|"mac": ?"ENC\[AES256_GC
 _AGE_KEY = re.compile(r"sops_age__list_([0-9]+)__map_(enc|recipient)")
 _ONLY_ENCRYPTED = bytes.fromhex("8a3fd2ad54ce66527b1034f3d147be0b0b975b3bf44f72c6fdadec8176f27d69")
 """What the checksum begins with under `mac_only_encrypted`."""
-_COMMENT = object()
 
 
 class Undecryptable(Exception):
@@ -42,11 +42,13 @@ class Keyring(Struct, frozen=True):
         read_keys: returns lines as age-keygen writes them, or "". It may raise OSError.
         advice: how to give a key.
         on_value: gets each decrypted text, so that logs can hide it.
+        decrypted: by file, the keys and values that `open` has decrypted so far. The key of a whole file is "".
     """
 
     read_keys: Callable[[], str]
     advice: str
     on_value: Callable[[str], object] = len
+    decrypted: dict[Path, list[tuple[str, str]]] = field(default_factory=dict)
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str] = os.environ) -> Keyring:
@@ -75,35 +77,35 @@ class Keyring(Struct, frozen=True):
     def _decrypt(self, path: Path, data: bytes) -> bytes:
         data = data.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n") if self._is_sealed(data) else data
         if _DOTENV.search(data):
-            return self._decrypt_dotenv(data.decode())
+            return self._decrypt_dotenv(path, data.decode())
         if _INI.search(data):
             raise Undecryptable("in the format INI, which is not read: encrypt it with `--input-type binary`")
         if not _TREE.search(data):
             return data
+        from hivemind.deploying.sops_documents import decrypt_json, decrypt_yaml, load_yaml
+
         is_json = data.lstrip().startswith(b"{")
-        documents = [json.loads(data)] if is_json else _load_yaml(data)
+        documents = [json.loads(data)] if is_json else load_yaml(data)
         if not all(isinstance(each, dict) and "sops" in each for each in documents):
             # Such a file only contains an encrypted one, as the values of a chart may.
             return data
         [metadata, *_] = [each.pop("sops") for each in documents]
         cipher = self._unlock(metadata)
-        if is_json and [*documents[0]] == ["data"] and path.suffix != ".json":
-            whole = cipher.open_bytes(documents[0]["data"], "data:")
-            cipher.verify()
-            return whole
-        documents = [cipher.open_tree(each, "") for each in documents]
+        whole = documents[0].get("data")
+        is_whole = is_json and len(documents[0]) == 1 and isinstance(whole, str) and path.suffix != ".json"
+        if is_whole:
+            plain = cipher.open_bytes(whole, "data:")
+        else:
+            plain = (decrypt_json if is_json else decrypt_yaml)(data, cipher.open_value)
         cipher.verify()
-        if is_json:
-            return (json.dumps(documents[0], indent="\t", ensure_ascii=False) + "\n").encode()
-        from api.formats import go_yaml
-
-        return "---\n".join(map(go_yaml.dump, documents)).encode()
+        self.decrypted[path] = [("" if is_whole else key, text) for key, text in cipher.opened]
+        return plain
 
     @staticmethod
     def _is_sealed(data: bytes) -> bool:
         return any(pattern.search(data) for pattern in (_DOTENV, _INI, _TREE))
 
-    def _decrypt_dotenv(self, text: str) -> bytes:
+    def _decrypt_dotenv(self, path: Path, text: str) -> bytes:
         lines = (line.partition("=") for line in text.split("\n") if line and line[0] != "#")
         pairs = [(name, value.replace("\\n", "\n")) for name, _, value in lines]
         metadata: dict[str, Any] = {name[5:]: value for name, value in pairs if name.startswith("sops_")}
@@ -112,9 +114,10 @@ class Keyring(Struct, frozen=True):
             if found := _AGE_KEY.fullmatch(name):
                 recipients.setdefault(found[1], {})[found[2]] = value
         cipher = self._unlock({**metadata, "age": list(recipients.values())})
-        opened = [(name, cipher.open_tree(value, f"{name}:")) for name, value in pairs if not name.startswith("sops_")]
+        opened = [(name, cipher.open_bytes(value, f"{name}:")) for name, value in pairs if not name.startswith("sops_")]
         cipher.verify()
-        return "".join(name + "=" + str(value).replace("\n", "\\n") + "\n" for name, value in opened).encode()
+        self.decrypted[path] = cipher.opened
+        return "".join(name + "=" + value.decode().replace("\n", "\\n") + "\n" for name, value in opened).encode()
 
     def _unlock(self, metadata: Mapping[str, Any]) -> _Cipher:
         import pyrage
@@ -147,30 +150,31 @@ class _Cipher:
         self._aes, self._metadata, self._on_value = AESGCM(key), metadata, on_value
         self._sums_all = str(metadata.get("mac_only_encrypted")).lower() != "true"
         self._sum = hashlib.sha512(b"" if self._sums_all else _ONLY_ENCRYPTED)
+        self.opened: list[tuple[str, str]] = []
 
-    def open_tree(self, value: Any, path: str) -> Any:
-        """Return `value` decrypted. `path` has the keys above it, each followed by a colon."""
-        if isinstance(value, dict):
-            return {key: self.open_tree(item, f"{path}{key}:") for key, item in value.items()}
-        if isinstance(value, list):
-            return [each for item in value if (each := self.open_tree(item, path)) is not _COMMENT]
-        if not (found := isinstance(value, str) and _VALUE.fullmatch(value)):
-            if value is not None and self._sums_all:
-                self._sum.update(_format_as_go(value).encode())
-            return value
-        if found[4] == "comment":
-            return _COMMENT
-        text = self.open_bytes(value, path).decode()
-        readers: dict[str, Callable[[str], Any]] = {"int": int, "float": float, "bool": lambda text: text[0] in "Tt1"}
-        return readers.get(found[4], str)(text)
+    def open_value(self, value: str, path: str) -> tuple[str, bytes] | None:
+        """Add a scalar to the checksum, and return its type and plaintext; None if it is not encrypted.
+
+        `path` has the keys above it, each followed by a colon.
+        """
+        if (found := _VALUE.fullmatch(value)) is None:
+            if self._sums_all:
+                self._sum.update(value.encode(errors="surrogateescape"))
+            return None
+        if (kind := found[4]) == "comment":
+            return kind, b""
+        plain = self._open(value, path)
+        self._sum.update(plain)
+        text = plain.decode(errors="replace")
+        if kind == "str" or (kind in ("int", "float") and len(text) >= SHORTEST_NUMBER):
+            self._on_value(text)
+            self.opened.append((path.removesuffix(":"), text))
+        return kind, plain
 
     def open_bytes(self, value: str, path: str) -> bytes:
-        """Return a value as it is, and add it to the checksum."""
-        plain = self._open(value, path) if value else b""
-        self._sum.update(plain)
-        if value.endswith(",type:str]"):
-            self._on_value(plain.decode(errors="replace"))
-        return plain
+        """Return the plaintext of a text that may be encrypted."""
+        opened = self.open_value(value, path)
+        return value.encode() if opened is None else opened[1]
 
     def verify(self) -> None:
         if self._open(self._metadata["mac"], self._metadata["lastmodified"]) != self._sum.hexdigest().upper().encode():
@@ -186,19 +190,3 @@ class _Cipher:
             return self._aes.decrypt(nonce, data + tag, path.encode())
         except InvalidTag:
             raise Undecryptable(f"the value at {path.removesuffix(':')!r} was changed or moved without it") from None
-
-
-def _format_as_go(value: object) -> str:
-    return format(Decimal(repr(value)).normalize(), "f") if isinstance(value, float) else str(value)
-
-
-def _load_yaml(data: bytes) -> list[Any]:
-    import yaml
-
-    from api.formats import go_yaml
-    from consensus.model.expansion import TooLarge
-
-    try:
-        return [each for each in go_yaml.load_all(data) if each is not None]
-    except (yaml.YAMLError, TooLarge) as error:
-        raise ValueError from error

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 import httpx2
 import pytest
 
-from tests.hivemind.cli.test_sops import FILES as SOPS_FILES
 from tests.support.cluster import Cluster
 from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
+from tests.support.sops import FILES as SOPS_FILES
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.docker

@@ -3,6 +3,7 @@
 changes.py    the operations that turn the stack that the cluster has into the wanted one
 checkpoints.py  what a deploy of a stack replaces, and the return to it
 ciphertext.py finds values that SOPS has encrypted
+decrypted.py  the values that a client has decrypted, which a deploy treats as secret variables
 deploying.py  carries out what a stack or manifests ask for, as one change
 digests.py    chooses the image digests of a deploy
 endpoints.py  adapts the names of services to clusters that cannot give them stable addresses

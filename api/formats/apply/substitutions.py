@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.formats.apply.decrypted import NAME_PREFIX
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted
 from consensus.model.app_spec import AppSpec
@@ -51,12 +52,16 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
     values = name_references(variables)
     if not values:
         return wanted
-    names = {value: name for name, value in reversed(values.items())}
+    decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
+    visible = _join_visible_texts(wanted) if decrypted else ""
+    # SOPS encrypts names and paths, too. Hiding those elsewhere protects nothing, and breaks selectors of labels.
+    public = {name: value for name, value in decrypted.items() if value in visible}
+    names = {value: name for name, value in reversed(values.items()) if name not in public}
     # A reference in the files stays whole, although its name may contain a value.
     pattern = re.compile("|".join([REFERENCE.pattern, *map(re.escape, sorted(names, key=len, reverse=True))]))
 
     def hide(text: str) -> str:
-        return pattern.sub(lambda found: found[0] if found[1] else f"$({names[found[0]]})", text)
+        return pattern.sub(lambda found: found[0] if found[1] else f"$({names[found[0]]})", expand(text, public))
 
     def fill(content: ComposeContent) -> ComposeContent:
         content = decode_text(content)
@@ -94,6 +99,26 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
     notes = [note for spec in (*apps.values(), *jobs.values()) for note in _note_shown(spec, values)]
     kept = {name: content for name, content in configs.items() if name not in moved}
     return replace(wanted, apps=apps, jobs=jobs, secrets=secrets, configs=kept, notes=(*wanted.notes, *notes))
+
+
+def _join_visible_texts(wanted: Wanted) -> str:
+    """Return the texts of all fields that cannot have references."""
+
+    def clear(container: C) -> C:
+        cleared: C = _map_texts(container, lambda _: "")
+        return cleared
+
+    def list_texts(value: Any) -> Iterator[str]:
+        if isinstance(value, str):
+            yield value
+        elif isinstance(value, dict | list | tuple):
+            for item in value.values() if isinstance(value, dict) else value:
+                yield from list_texts(item)
+
+    specs = [clear(spec).with_sides(clear) for spec in wanted.workloads]
+    # Nodes read this variable from the spec to find the files of a database.
+    directories = [spec.env.get("PGDATA") for spec in wanted.workloads]
+    return "\0".join(set(list_texts(msgspec.to_builtins([specs, directories, list(wanted.policies.values())]))))
 
 
 def decode_text(content: ComposeContent) -> ComposeContent:

@@ -5,6 +5,7 @@ A stack has no row. Its apps carry the label ``hivemind.stack``, so everything t
 loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
 databases.py         `database` of services, and the services that could have it
+decrypted_files.py   keeps decrypted values out of a stack's exported files
 deploying.py         deploys a compose project as a stack
 devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it

@@ -14,11 +14,13 @@ from msgspec.structs import asdict, replace
 from api.admission.secret_references import refuse_any_reference
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.apply.decrypted import DecryptedValues
 from api.formats.apply.deploying import DeployedObject, deploy
 from api.formats.apply.stages import Stage
 from api.formats.apply.substitutions import Variables
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose import traefik_static
+from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.networks import check_isolation
@@ -49,6 +51,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     Attributes:
         compose: the project in the form that ``docker compose config --format json`` prints.
         source: the files that it was read from. The cluster keeps them for the next change, encrypted.
+        decrypted: the values in `compose` that came from encrypted files.
         prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
             project has none of the stack's services, and so is probably another one.
         pull: whether to look up all tags again, so that services with a new image are updated.
@@ -59,6 +62,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     compose: dict[str, Any]
     source: ComposeFiles | None = None
+    decrypted: DecryptedValues = []
     prune: bool | None = None
     pull: bool = False
     dry_run: bool = False
@@ -97,7 +101,8 @@ async def deploy_project(
     objects = replace(objects, starts=True, pulls=body.pull)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
     prune = body.prune is not False
-    storage, warnings = await plan_storage(call, name, body.source, external=objects.external)
+    decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
+    storage, warnings = await plan_storage(call, name, source, external=objects.external)
     advice = (
         f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
         " with --prune to delete them, or give this project a name of its own"
@@ -108,7 +113,7 @@ async def deploy_project(
             call,
             name,
             objects,
-            secret_variables=secret_variables,
+            secret_variables=[*decrypted.items(), *secret_variables],
             owner=owner,
             prune=prune,
             dry_run=body.dry_run,

@@ -15,6 +15,7 @@ from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.http.errors import Unavailable
 from api.specs.secret_values import has_value
+from api.specs.stored_inputs import rely_on
 from api.views.stack import LABEL, find_files_secret
 from consensus.log.features import PROJECT_MOUNTS
 from consensus.model.namespace import short
@@ -31,11 +32,39 @@ _EXTERNAL = "hivemind.external-volumes"
 """Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
 
 
+class StoredFiles(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Files with references to decrypted values. Both share a version of the secret, so they roll back together.
+
+    Attributes:
+        decrypted: the values, by the names of their variables. No response may have them.
+    """
+
+    decrypted: dict[str, str] = msgspec.field(default_factory=dict)
+
+
 async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles | None:
     """Return the files of the last deploy, or an earlier `version` of them; None if it came without them.
 
     Raises Unavailable if this node cannot open them.
     """
+    files = await _load_stored(call, stack, version)
+    return None if files is None else _omit_decrypted(files)
+
+
+async def load_decrypted(call: Call, stack: str) -> dict[str, str]:
+    """Return the decrypted values that the files of the last deploy refer to. Raises Unavailable."""
+    files = await _load_stored(call, stack, 0)
+    if not isinstance(files, StoredFiles):
+        return {}
+    rely_on(call, find_files_secret(call.state, stack), stack)
+    return files.decrypted
+
+
+def _omit_decrypted(files: ComposeFiles) -> ComposeFiles:
+    return ComposeFiles(**{name: getattr(files, name) for name in ComposeFiles.__struct_fields__})
+
+
+async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | None:
     row = find_files_secret(call.state, stack)
     if row is None:
         return None
@@ -106,7 +135,7 @@ async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[st
     row = find_files_secret(call.state, stack)
     if row is None or version not in row.versions:
         return {}
-    files = await load_files(call, stack, version)
+    files = await _load_stored(call, stack, version)
     external, rights = row.labels.get(_EXTERNAL, "").split(), find_author_rights(call.state, row, version)
     return (await plan_storage(call, stack, files, external=external, rights=rights))[0]
 
@@ -116,4 +145,5 @@ def _pack(files: ComposeFiles) -> bytes:
 
 
 def _unpack(value: bytes) -> ComposeFiles:
-    return msgspec.msgpack.decode(zstandard.decompress(value), type=ComposeFiles)
+    files = msgspec.msgpack.decode(zstandard.decompress(value), type=StoredFiles)
+    return files if files.decrypted else _omit_decrypted(files)

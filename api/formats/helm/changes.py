@@ -20,10 +20,12 @@ from msgspec.structs import replace
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import plan_deletions
+from api.formats.apply.decrypted import name_variables
 from api.formats.apply.deploying import Deployed, DeployedObject, delete, deploy
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
 from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.helm.decrypted import add_derived_secrets, translate_step
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
 from api.formats.helm.keeping import belongs_to, inherit_kept, list_objects_to_keep, plan_marks, select_own_part
 from api.formats.helm.releases import (
@@ -158,8 +160,9 @@ class Change:
         before = [[hook.document for hook in step] for step in self._hooks_before]
         after = [[hook.document for hook in step] for step in self._hooks_after]
         existing = list_existing_contents(self._call.state, self.namespace)
+        read = partial(translate_manifests, namespace=self.namespace, existing=existing)
         for documents in (*before, objects, *after):
-            notes += translate_manifests([*data, *documents], self.namespace, existing).notes
+            notes += translate_step(self.revision, [*data, *documents], read).notes
             data += [each for each in documents if each["kind"] in _DATA]
         places = Counter(f"{each['kind']} {getattr(read_metadata(each), 'name', '')}" for each in objects)
         notes += [Note(place, "occurs twice", refused=True) for place, number in places.items() if number > 1]
@@ -402,7 +405,8 @@ class Change:
         return frozenset() if self._before is None else self._present.next(self._before.version).failed
 
     async def _deploy(self, call: Call, wanted: Wanted, **options: Any) -> Deployed:
-        variables = list_secret_variables(call, self.namespace)
+        decrypted = name_variables(self.revision.decrypted, self.name)
+        variables = [*decrypted.items(), *list_secret_variables(call, self.namespace)]
         return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
 
     def _plan_record(self, progress: Progress) -> dict[str, Operation]:
@@ -421,7 +425,10 @@ class Change:
         return self._translate(list_objects_to_keep(self._unwanted))
 
     def _translate_to_deploy(self, documents: Sequence[Document]) -> Wanted:
-        return translate_with_stored(self._call, self.namespace, partial(self._translate, documents))
+        def read(chosen: Sequence[Document]) -> Wanted:
+            return translate_with_stored(self._call, self.namespace, partial(self._translate, chosen))
+
+        return translate_step(self.revision, documents, read)
 
     def _translate(self, documents: Iterable[Document], existing: Contents | None = None) -> Wanted:
         if existing is None:
@@ -476,7 +483,8 @@ class Change:
         data."""
         unwanted = [self._list_owned()]
         for revision in self._unwanted:
-            unwanted.append(self._select_own_part(self._translate(revision.objects)))
+            whole = self._translate(revision.objects)
+            unwanted.append(add_derived_secrets(self._select_own_part(whole), whole, revision, self.name))
             await trio.lowlevel.checkpoint()
         names = frozenset[str]() if kept is None else frozenset({kept.name.lower()})
         specs = [spec for wanted in unwanted for name, spec in wanted.jobs.items() if name in names]
@@ -488,6 +496,8 @@ class Change:
         }
 
         staying = self._list_kept()
+        for revision in self._unwanted:
+            staying = add_derived_secrets(staying, staying, revision, self.name)
 
         def left(rows: Mapping[str, T], without: Collection[str], *, wanted: bool = True) -> dict[str, T]:
             return {name: row for name, row in rows.items() if wanted and name not in without}

@@ -13,7 +13,7 @@ from typing import Any
 from api.formats.kubernetes.manifests import Document
 from api.http.errors import InvalidRequest
 from consensus.model.container import HIDDEN
-from consensus.model.secret_references import SHORTEST
+from consensus.model.secret_references import SHORTEST, SHORTEST_NUMBER
 
 _FIELDS = ("data", "stringData")
 _SHORTEST_PART = 8
@@ -39,8 +39,14 @@ def find_secret_values(objects: Iterable[Document]) -> set[str]:
 
 def find_generated(objects: Iterable[Document], values: Any) -> set[str]:
     """Return the plain values of Secrets that are not among the `values` that the client has sent."""
-    sent = json.dumps(values)
-    return {plain for plain in find_secret_values(objects) if json.dumps(plain)[1:-1] not in sent}
+    secrets = find_secret_values(objects)
+    return secrets - select_contained(secrets, values)
+
+
+def select_contained(secrets: Iterable[str], values: Any) -> set[str]:
+    """Return those of `secrets` that occur in `values`."""
+    text = json.dumps(values)
+    return {each for each in secrets if json.dumps(each)[1:-1] in text}
 
 
 def hide_in_object(document: Document, secrets: Collection[str]) -> dict[str, Any]:
@@ -70,6 +76,8 @@ def hide_everywhere(value: Any, secrets: Collection[str], *, whole: bool = False
         return {key: hide_everywhere(item, secrets, whole=whole) for key, item in value.items()}
     if isinstance(value, list):
         return [hide_everywhere(item, secrets, whole=whole) for item in value]
+    if type(value) in (int, float) and str(value) in secrets and len(str(value)) >= SHORTEST_NUMBER:
+        return HIDDEN
     if not (secrets and isinstance(value, str)):
         return value
     hidden = hide_in_text(value, secrets)

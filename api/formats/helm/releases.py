@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.apply.decrypted import DecryptedValue, name_variables
 from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.helm.secrets import list_secrets
 from api.http.errors import NotFound
@@ -36,6 +37,7 @@ class Revision(Struct, frozen=True, kw_only=True):
         values: those that the user gave.
         description: by the user.
         kept: objects of earlier revisions that this one lacks, and that stay because of their resource policy.
+        decrypted: the parts of `values` that came from encrypted files.
     """
 
     number: int
@@ -49,6 +51,12 @@ class Revision(Struct, frozen=True, kw_only=True):
     reason: str = "install"
     description: str = ""
     kept: list[dict[str, Any]] = []
+    decrypted: list[DecryptedValue] = []
+
+    @property
+    def decrypted_texts(self) -> set[str]:
+        """The decrypted values that responses must hide."""
+        return set(name_variables(self.decrypted).values())
 
     @property
     def event(self) -> str:

@@ -30,6 +30,7 @@ class SyncStackMethods(SyncOperations):
         compose: Mapping[str, Any],
         *,
         source: models.ComposeFiles | None = None,
+        decrypted: Sequence[Mapping[str, Any]] | None = None,
         prune: bool | None = None,
         pull: bool | None = None,
         dry_run: bool | None = None,
@@ -41,7 +42,15 @@ class SyncStackMethods(SyncOperations):
         were stopped, or have exited or failed, start again.
         """
         body = given(
-            {"compose": compose, "source": source, "prune": prune, "pull": pull, "dry_run": dry_run, "stage": stage}
+            {
+                "compose": compose,
+                "source": source,
+                "decrypted": decrypted,
+                "prune": prune,
+                "pull": pull,
+                "dry_run": dry_run,
+                "stage": stage,
+            }
         )
         return typed(self.put(f"/stacks/{path_part(name)}", body), models.Stack)
 

@@ -29,7 +29,7 @@ class Owned(Struct, frozen=True, kw_only=True):
     granted_by: str | None
     stopped: str | None
     stops_with_owner: bool
-    chosen_by: dict[str, str] = field(default_factory=dict)
+    chosen_by: dict[str, str | None] = field(default_factory=dict)
 
 
 class Owner(Struct, frozen=True, kw_only=True):
@@ -43,6 +43,6 @@ class Owner(Struct, frozen=True, kw_only=True):
     granted_by: str | None
     stopped: str | None
     stops_with_owner: bool
-    chosen_by: dict[str, str] = field(default_factory=dict)
+    chosen_by: dict[str, str | None] = field(default_factory=dict)
     message: str
     warnings: list[str]

@@ -150,14 +150,15 @@ def _deploy_manifests(connection: Connection, order: StackOrder, checkout: Check
 
 def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files: Sequence[Path]) -> dict[str, Any]:
     from api.formats.helm.charts.model import overlay_values
-    from hivemind.deploying.charts import install_or_upgrade, load_values, make_source
+    from hivemind.deploying.charts import describe_decrypted, install_or_upgrade, load_values, make_source
     from hivemind.deploying.waits.release_progress import follow
 
     values: dict[str, Any] = {}
+    keyring = _make_keyring(order)
     for file in files:
-        values = overlay_values(values, fill_in(load_values(str(file), _make_keyring(order)), order.variables))
+        values = overlay_values(values, fill_in(load_values(str(file), keyring), order.variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
-    answer = install_or_upgrade(connection, order.stack, body)
+    answer = install_or_upgrade(connection, order.stack, body | describe_decrypted(keyring))
     for warning in answer["warnings"]:
         warn(warning)
     if not answer["status"].startswith("pending"):

@@ -1,9 +1,9 @@
-"""Files that SOPS has encrypted. `sops_files` was written by sops 3.13.1; the soak runs the program itself."""
+"""Encrypted files. `sops_files` was written by sops 3.13.1; tests marked `sops` run it."""
 
 from __future__ import annotations
 
 import json
-import os
+import string
 import subprocess
 from pathlib import Path
 
@@ -11,16 +11,16 @@ import click
 import pyrage
 import pytest
 import yaml
-from hypothesis import given, settings
+from hypothesis import given, reject, settings
 from hypothesis import strategies as st
 
 from api.formats import go_yaml
+from api.formats.apply.decrypted import DecryptedValue, name_variables
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.project_files import read_project
 from hivemind.deploying.sops import Keyring
+from tests.support.sops import FILES, KEY, encrypt, run_sops
 
-FILES = Path(__file__).with_name("sops_files")
-KEY = {"SOPS_AGE_KEY_FILE": str(FILES / "key.txt")}
 COMPOSE = """
 services: {web: {image: a, env_file: app.env, environment: {TWICE: "$A$A"}, secrets: [password]}}
 secrets: {password: {file: password.txt}}
@@ -94,36 +94,116 @@ def test_a_damaged_file_is_refused_or_gives_the_same(name):
     assert len(results) == (0 if name.endswith(".ini") else 1)
 
 
-_TEXT = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Zl", "Zp", "Cn", "Cf")) | st.just("\n"))
-_KEY = st.from_regex(r"[a-z]{1,3}(_unencrypted)?", fullmatch=True)
-_TREE = st.recursive(
-    _TEXT | st.booleans() | st.none() | st.integers(-(2**52), 2**52) | st.floats(-1e9, 1e9).filter(lambda x: x % 1),
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(_KEY, inner, max_size=3),
-)
+_WORDS = ("yes", "N", "null", "~", "1e3", "0o17", "1_000", "22:22", "2020-01-02", "=", "a: b", "# c", " x ", "a\n\n")
+_TEXT = st.text(string.printable + "é\x85\xa0\u2028\ufeff\U0001f600") | st.sampled_from(_WORDS)
+_KEY = st.tuples(st.text("abnyz", min_size=1, max_size=3), st.sampled_from(("", "_unencrypted"))).map("".join)
+_SCALAR = _TEXT | st.booleans() | st.none() | st.integers(-(2**63), 2**63 - 1)
+
+
+def _make_documents(scalars):
+    keys = _KEY | st.sampled_from(("on", "1", "a b", "a:b", "é", "data"))
+    tree = st.recursive(scalars, lambda inner: st.lists(inner, max_size=3) | st.dictionaries(keys, inner, max_size=3))
+    return st.dictionaries(keys, tree, min_size=1)
+
+
 _FILES = st.one_of(
-    st.tuples(st.just("json"), st.dictionaries(_KEY, _TREE, min_size=1).map(lambda each: json.dumps(each).encode())),
-    st.tuples(st.just("yaml"), st.dictionaries(_KEY, _TREE, min_size=1).map(lambda each: yaml.dump(each).encode())),
+    _make_documents(_SCALAR | st.floats(allow_nan=False, allow_infinity=False)).map(
+        lambda each: ("json", json.dumps(each).encode())
+    ),
+    st.lists(_make_documents(_SCALAR | st.floats() | st.dates() | st.datetimes()), min_size=1, max_size=3).map(
+        lambda each: ("yaml", yaml.safe_dump_all(each, sort_keys=False).encode())
+    ),
     st.tuples(st.just("bin"), st.binary(min_size=1)),
     st.dictionaries(_KEY, _TEXT, min_size=1).map(
         lambda each: ("env", "".join(f"{key}={text!r}\n" for key, text in each.items()).encode())
     ),
 )
+_FLAGS = [(), ("--mac-only-encrypted",), ("--encrypted-regex", "a"), ("--encrypted-regex", "none")]
+_SAMPLES = {
+    "json": rb'{"port": 5432, "f": [1.0, 1.5, 1e21, 1e-7, 9007199254740993],'
+    rb' "z": "<\u00e9>", "z": {}, "b": [true, null]}',
+    "yaml": b"""# comment
+z: &defaults {x: 1, on: yes, 'y': 'true'}
+b: {<<: *defaults, x: 2}
+many: {<<: [*defaults, {w: 1}]}
+times: [2020-01-02, 2020-01-02T03:04:05.5+02:00, '2020-01-02']
+numbers:
+  # in a list
+  - [1.0, 1e6, 1e-5, .inf, -.inf, .nan, 0x10, 0o17, 0755, '0755', 1_000]
+bytes: !!binary /w==
+texts: ["\\x85\\n", "\\u2028", "\\0", "\\n", "  a\\nb ", "\\U0001F600"]
+key: |+
+  kept
+
+---
+{}
+---
+zz: |
+  private
+  key
+""",
+}
 
 
-@pytest.mark.soak
-@settings(max_examples=600, deadline=None)
-@given(_FILES, st.sampled_from([(), ("--mac-only-encrypted",), ("--encrypted-regex", "a")]))
-def test_generated_files_are_read_as_sops_reads_them(tmp_path_factory, file, flags):
-    (kind, plain), keyring = file, Keyring.from_environment(KEY)
-    path = tmp_path_factory.getbasetemp() / f"file.{kind}"
+def _parse_yaml(data):
+    """Return the values with their types and order, for readers of two YAML dialects."""
+    return repr(list(go_yaml.load_all(data))), repr(list(yaml.load_all(data, _Yaml11)))
 
-    def run(*words):
-        return subprocess.run(
-            [os.environ["HIVEMIND_TEST_SOPS"], *words, path], env=KEY, capture_output=True, check=True
-        )
 
-    path.write_bytes(plain)
-    recipient = pyrage.x25519.Identity.from_str((FILES / "key.txt").read_text().splitlines()[-1]).to_public()
-    path.write_bytes(run(*flags, "--age", str(recipient), "--encrypt").stdout)
-    parse = {"json": json.loads, "yaml": go_yaml.load}.get(kind, bytes)
-    assert parse(keyring.open(path, path.read_bytes())) == parse(run("decrypt").stdout)
+class _Yaml11(yaml.CSafeLoader):
+    """Reads ``=`` as text, which SOPS writes without quotes."""
+
+
+_Yaml11.add_constructor("tag:yaml.org,2002:value", _Yaml11.construct_yaml_str)
+
+
+def compare(path, expected):
+    parse = _parse_yaml if path.suffix == ".yaml" else bytes
+    assert parse(Keyring.from_environment(KEY).open(path, path.read_bytes())) == parse(expected)
+
+
+@pytest.mark.sops
+@pytest.mark.parametrize("flags", _FLAGS)
+@pytest.mark.parametrize("kind", _SAMPLES)
+def test_values_types_order_and_documents_are_those_of_sops(tmp_path, kind, flags):
+    path = encrypt(tmp_path / f"file.{kind}", _SAMPLES[kind], *flags)
+    compare(path, run_sops("decrypt", str(path)))
+
+
+@pytest.mark.sops
+@pytest.mark.parametrize("examples", [15, pytest.param(600, marks=pytest.mark.soak)])
+def test_generated_files_are_read_as_sops_reads_them(tmp_path, examples):
+    @settings(max_examples=examples, deadline=None)
+    @given(_FILES, st.sampled_from(_FLAGS))
+    def check(file, flags):
+        try:
+            path = encrypt(tmp_path / f"file.{file[0]}", file[1], *flags)
+            expected = run_sops("decrypt", str(path))
+        except subprocess.CalledProcessError:
+            # SOPS cannot read all that it writes, such as an unencrypted -0.0.
+            reject()
+        compare(path, expected)
+
+    check()
+
+
+@pytest.mark.sops
+def test_values_that_cannot_be_kept_secret_get_a_warning(tmp_path, capsys):
+    encrypt(tmp_path / ".env", b"TOKEN=for-a-build\nFLAGS=--requirepass in-a-command\n")
+    compose = b"services: {web: {build: {args: [TOKEN]}, command: redis $FLAGS, environment: {A: inline}}}"
+    file = encrypt(tmp_path / "compose.yaml", compose, "--encrypted-regex", "environment")
+    project, _ = read_project("shop", [file], (), (), environment=KEY)
+    warnings = capsys.readouterr().err
+    assert "TOKEN is part of a build" in warnings
+    assert "compose.yaml: its decrypted values are not kept secret" in warnings
+    assert "in-a-command" in {each["value"] for each in project.decrypted}
+    assert all(each["keep_in_file"] for each in project.decrypted)
+
+
+def test_one_name_in_several_files_or_releases_is_several_variables():
+    """Otherwise the deploy of one would change the password of another."""
+    scopes = [(".env", ""), ("a.env", ""), ("b.env", ""), (".env", "a-b"), (".env", "a.b")]
+    names = [
+        name_variables([DecryptedValue(name="KEY", value="secret", file=file)], release) for file, release in scopes
+    ]
+    assert len({name for each in names for name in each}) == len(scopes)

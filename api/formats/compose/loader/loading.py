@@ -28,6 +28,8 @@ GROWTH = "aliases, variables, ranges of ports, `extends` and other files"
 _VALUES_PER_FILE = 500
 """What reading and merging a file or a document costs besides its contents."""
 _VALUES_PER_PORT = 5
+_LONGEST_PLACE = 200
+"""Bounds the memory of the recorded places, each of which repeats all keys above it."""
 
 Read = Callable[[Path], bytes]
 """Reads a file. Raises OSError."""
@@ -58,6 +60,9 @@ class Project(Struct, frozen=True, kw_only=True):
         folders: the volumes that stand for files of the project, by name.
         embedded: the local files whose contents are configs, and the empty files and directories beside them.
         inactive: the services whose profiles are not chosen.
+        files: the compose files, also those that others include or extend.
+        interpolated: the places and original texts of the values that use variables.
+        decrypted: the field of that name for its deploy.
     """
 
     name: str
@@ -68,6 +73,9 @@ class Project(Struct, frozen=True, kw_only=True):
     folders: Mapping[str, Folder] = {}
     embedded: frozenset[Path] = frozenset()
     inactive: tuple[str, ...] = ()
+    files: frozenset[Path] = frozenset()
+    interpolated: frozenset[tuple[str, str]] = frozenset()
+    decrypted: tuple[Mapping[str, Any], ...] = ()
 
     @property
     def deployed_document(self) -> dict[str, Any]:
@@ -140,6 +148,8 @@ def _load(
         warnings=(*unset, *loader.warnings),
         variables=variables,
         beside=frozenset(loader.beside),
+        files=frozenset(loader.loaded),
+        interpolated=frozenset(loader.interpolated),
         inactive=tuple(each for each in document.get("services", {}) if each not in services),
     )
 
@@ -268,6 +278,8 @@ class _Loader:
         self.unset: set[str] = set()
         self.warnings: list[str] = []
         self.beside: set[Path] = set()
+        self.loaded: set[Path] = set()
+        self.interpolated: set[tuple[str, str]] = set()
 
     def read(self, file: Path) -> bytes:
         self.allowance.spend(values=_VALUES_PER_FILE // 25)
@@ -296,6 +308,7 @@ class _Loader:
     def _load_documents(self, file: Path, scope: _Scope) -> Iterator[dict[str, Any]]:
         try:
             data = self.read(file)
+            self.loaded.add(file)
             # Comments make no values, but must be parsed each time that the file is included.
             self.allowance.spend(values=len(data) // 100)
             for document in parse_documents(data, self.allowance):
@@ -316,6 +329,8 @@ class _Loader:
         """Return `value` with its variables replaced, except in keys."""
         match value:
             case str():
+                if "$" in value:
+                    self.interpolated.add((place[:_LONGEST_PLACE], value))
                 try:
                     return interpolate(value, variables, unset=self.unset, allowance=self.allowance)
                 except ComposeError as error:

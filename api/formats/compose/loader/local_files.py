@@ -100,6 +100,7 @@ class _Embedding:
             document = {**document, kind: contents}
         services = {name: self._embed_service(name, service) for name, service in document["services"].items()}
         return Project(
+            decrypted=self._project.decrypted,
             inactive=self._project.inactive,
             name=self._project.name,
             document={

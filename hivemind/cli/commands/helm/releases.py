@@ -22,6 +22,7 @@ from hivemind.cli.templates.logs import print_logs
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.deploying.changes import show_changes
 from hivemind.deploying.charts import (
+    describe_decrypted,
     fetch_release,
     find_release,
     make_release_path,
@@ -29,6 +30,7 @@ from hivemind.deploying.charts import (
     send,
 )
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.sops import Keyring
 from hivemind.deploying.waits.release_progress import follow, wait_for_apps
 from hivemind.terminal.printing import format_yaml, show
 from hivemind.terminal.remarks import Exit
@@ -152,9 +154,11 @@ def upgrade(
 
 
 def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+    keyring = Keyring.from_environment()
     return {
         **make_source(chart, options),
-        "values": collect_values(options),
+        "values": collect_values(options, keyring),
+        **describe_decrypted(keyring),
         "skip_schema_validation": options["skip_schema_validation"],
         "description": options["description"],
         **_make_change_fields(options),
@@ -361,9 +365,14 @@ def _format_events(document: dict[str, Any]) -> str:
 @pass_session
 def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show how an upgrade of release NAME to CHART would change its objects. Values of secrets are hidden."""
+    from api.formats.helm.hiding import hide_everywhere
+
+    keyring = Keyring.from_environment()
+    releases = fetch_release(session, name), _render_template(session, name, chart, options, keyring)
+    decrypted = [each["value"] for each in describe_decrypted(keyring).get("decrypted", ())]
     before, after = (
-        _format_manifest(map(_hide_values, release["objects"])).splitlines()
-        for release in (fetch_release(session, name), _render_template(session, name, chart, options))
+        _format_manifest(hide_everywhere(_hide_values(each), decrypted) for each in release["objects"]).splitlines()
+        for release in releases
     )
     click.echo("\n".join(difflib.unified_diff(before, after, "release", "chart", lineterm="")))
 
@@ -429,12 +438,14 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
         click.echo({"manifest": manifest, "hooks": hooks, "notes": f"{release['notes']}\n"}[what], nl=False)
 
 
-def _render_template(session: Session, name: str, chart: str, options: dict[str, Any]) -> dict[str, Any]:
+def _render_template(
+    session: Session, name: str, chart: str, options: dict[str, Any], keyring: Keyring | None = None
+) -> dict[str, Any]:
     body = {
         "name": name,
         "namespace": session.namespace or "default",
         **make_source(chart, options),
-        "values": collect_values(options),
+        "values": collect_values(options, keyring),
         "skip_schema_validation": options["skip_schema_validation"],
     }
     return send(session, "POST", "/helm/templates", body)

@@ -14,6 +14,7 @@ from hivemind.cli.commands.helm.flags import F
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.input_files import read
+from hivemind.deploying.sops import Keyring
 
 _SETS: tuple[tuple[str, Kind, str], ...] = (
     ("json", "json", "Set a value to JSON: a='[1,2]'."),
@@ -54,11 +55,11 @@ def add_values_options(command: F) -> F:
     return combine_options(options)(command)
 
 
-def collect_values(options: dict[str, Any]) -> dict[str, Any]:
+def collect_values(options: dict[str, Any], keyring: Keyring | None = None) -> dict[str, Any]:
     """Collect the values of the files and flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
     for file in _split_files(options["files"]):
-        values = overlay_values(values, load_values(file))
+        values = overlay_values(values, load_values(file, keyring))
     for end, kind, _ in _SETS:
         for text in options[f"sets_{kind}"]:
             try:

@@ -82,6 +82,7 @@ type HelmRelease struct {
 	Password             string           `json:"password,omitempty"`
 	SkipSchemaValidation bool             `json:"skip_schema_validation,omitempty"`
 	Values               map[string]any   `json:"values,omitempty"`
+	Decrypted            []DecryptedValue `json:"decrypted,omitempty"`
 	Description          string           `json:"description,omitempty"`
 	Hooks                *bool            `json:"hooks,omitempty"`
 	Timeout              Quantity         `json:"timeout,omitempty"`
@@ -141,21 +142,22 @@ type HelmHook struct {
 
 // HelmUpgrade is the new chart and values of a release. Without values, it keeps those that it has.
 type HelmUpgrade struct {
-	Chart                string         `json:"chart"`
-	Version              string         `json:"version,omitempty"`
-	Devel                bool           `json:"devel,omitempty"`
-	Archive              any            `json:"archive,omitempty"`
-	Repo                 string         `json:"repo,omitempty"`
-	Username             string         `json:"username,omitempty"`
-	Password             string         `json:"password,omitempty"`
-	SkipSchemaValidation bool           `json:"skip_schema_validation,omitempty"`
-	Values               map[string]any `json:"values,omitempty"`
-	Description          string         `json:"description,omitempty"`
-	Hooks                *bool          `json:"hooks,omitempty"`
-	Timeout              Quantity       `json:"timeout,omitempty"`
-	Wait                 bool           `json:"wait,omitempty"`
-	Detach               bool           `json:"detach,omitempty"`
-	DryRun               bool           `json:"dry_run,omitempty"`
+	Chart                string           `json:"chart"`
+	Version              string           `json:"version,omitempty"`
+	Devel                bool             `json:"devel,omitempty"`
+	Archive              any              `json:"archive,omitempty"`
+	Repo                 string           `json:"repo,omitempty"`
+	Username             string           `json:"username,omitempty"`
+	Password             string           `json:"password,omitempty"`
+	SkipSchemaValidation bool             `json:"skip_schema_validation,omitempty"`
+	Values               map[string]any   `json:"values,omitempty"`
+	Decrypted            []DecryptedValue `json:"decrypted,omitempty"`
+	Description          string           `json:"description,omitempty"`
+	Hooks                *bool            `json:"hooks,omitempty"`
+	Timeout              Quantity         `json:"timeout,omitempty"`
+	Wait                 bool             `json:"wait,omitempty"`
+	Detach               bool             `json:"detach,omitempty"`
+	DryRun               bool             `json:"dry_run,omitempty"`
 	// ReuseValues: whether Values change those that the release has, and not those of the chart.
 	ReuseValues bool `json:"reuse_values,omitempty"`
 	// ResetValues: whether the release loses its values if none are given.

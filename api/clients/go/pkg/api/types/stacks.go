@@ -30,6 +30,8 @@ type Stack struct {
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
+	// Decrypted: the values in Compose that came from encrypted files.
+	Decrypted []DecryptedValue `json:"decrypted,omitempty"`
 	// Prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
 	// project has none of the stack's services, and so is probably another one.
 	Prune *bool `json:"prune,omitempty"`
@@ -185,6 +187,17 @@ type FileAccess struct {
 	Gid  int    `json:"gid,omitempty"`
 
 	rest string // of a newer server
+}
+
+// DecryptedValue is a value from an encrypted file. It is stored as a secret, and specs get a reference in its place.
+type DecryptedValue struct {
+	// Name: its variable, or its path in the values of a chart.
+	Name  string `json:"name"`
+	Value string `json:"value"`
+	// File: its env file, relative to the compose file.
+	File string `json:"file,omitempty"`
+	// KeepInFile: whether the stored env file keeps the value, because it is used where no reference works.
+	KeepInFile bool `json:"keep_in_file,omitempty"`
 }
 
 // DeployedObject is an object, and what the deploy does with it: create, update, start, run, delete or none.

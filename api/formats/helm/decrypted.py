@@ -1,0 +1,43 @@
+"""The objects of a release that decrypted values turn into secrets. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from api.formats.apply.decrypted import name_variables
+from api.formats.apply.substitutions import conceal
+from api.formats.apply.wanted import Wanted
+from api.formats.helm.hiding import select_contained
+from api.formats.helm.releases import Revision
+from api.formats.kubernetes.manifests import Document, read_metadata
+from consensus.queries.data_uses import list_data_mounts
+
+
+def translate_step(
+    revision: Revision, documents: Sequence[Document], translate: Callable[[Sequence[Document]], Wanted]
+) -> Wanted:
+    """Return the objects of one step, with the ConfigMaps of other steps that they use and that have decrypted values.
+
+    Those keys are stored as secrets, so a hook would not find them among the config files of the namespace.
+    """
+
+    def map_config_maps(objects: Sequence[Document]) -> dict[str, Document]:
+        return {getattr(read_metadata(each), "name", ""): each for each in objects if each["kind"] == "ConfigMap"}
+
+    if not (texts := revision.decrypted_texts):
+        return translate(documents)
+    own, maps = map_config_maps(documents), map_config_maps(revision.objects)
+    borrowed = [each for name, each in maps.items() if name not in own and select_contained(texts, each.get("data"))]
+    wanted = translate([*borrowed, *documents])
+    mounted = {mount.name for spec in wanted.workloads for mount in list_data_mounts(spec, "config_files")}
+    unused = translate(borrowed).configs.keys() - mounted
+    return replace(wanted, configs={name: each for name, each in wanted.configs.items() if name not in unused})
+
+
+def add_derived_secrets(wanted: Wanted, whole: Wanted, revision: Revision, release: str) -> Wanted:
+    """Return `wanted` with the secrets that a deploy of `whole` creates for the decrypted values of `revision`."""
+    secrets = conceal(whole, list(name_variables(revision.decrypted, release).items())).secrets
+    derived = {name: each for name, each in secrets.items() if name not in whole.secrets}
+    return replace(wanted, secrets={**wanted.secrets, **derived})
