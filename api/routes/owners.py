@@ -82,7 +82,7 @@ async def list_owned(call: Call) -> Response:
 
 
 def _depends_on(user_id: str, item: OwnedItem) -> bool:
-    return user_id in (item.owner, item.granted_by, *item.chosen_by.values())
+    return user_id in item.responsible
 
 
 async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:

@@ -22,6 +22,7 @@ class OwnedItem(Struct, frozen=True, kw_only=True):
         granted_by: the user who has given it that power; null if there is none.
         chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
             It also stops when one of them is deleted or lacks the permissions.
+        responsible: the users of `owner`, `granted_by` and `chosen_by` together.
         stopped: why it does not act, and the way out; null if it acts.
         stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
     """
@@ -35,6 +36,7 @@ class OwnedItem(Struct, frozen=True, kw_only=True):
     stopped: str | None
     stops_with_owner: bool
     chosen_by: dict[str, str | None] = {}
+    responsible: list[str] = []
 
 
 def name_owner(state: State, kind: DelegateKind, key: str) -> str | None:
@@ -50,14 +52,16 @@ def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
         has_power = is_powerful or owners.may_use_power(state, state.pipelines[delegate.key], now_s)
     grantor = ownership.node_power.by if has_power and ownership and ownership.node_power else None
     choosers = {} if ownership is None else owners.map_choosers(state, ownership)
+    owner, granted_by = name_owner(state, delegate.kind, delegate.key), None if grantor is None else grantor.user_id
     return OwnedItem(
         kind=delegate.kind,
         name=short(delegate.key),
         namespace=delegate.namespace,
-        owner=name_owner(state, delegate.kind, delegate.key),
+        owner=owner,
         node_power=has_power,
-        granted_by=None if grantor is None else grantor.user_id,
+        granted_by=granted_by,
         stopped=owners.explain_stop(state, delegate.kind, delegate.key, now_s) or None,
         stops_with_owner=delegate.is_exposed or is_powerful,
         chosen_by={field: user_id or None for field, user_id in choosers.items()},
+        responsible=sorted({each for each in (owner, granted_by, *choosers.values()) if each}),
     )

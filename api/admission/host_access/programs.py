@@ -65,8 +65,8 @@ class Author(Struct, frozen=True):
         run = self.identity.run
         if limits := self.identity.input_limits:
             return (
-                f"{CHANGE_NODES.permission}, but the request reuses stored input that"
-                f" {listed(each.author for each in limits)} wrote without it; an admin can review that, and approve it"
+                f"{CHANGE_NODES.permission}, but the request reuses stored input that was written without it"
+                f" (last by {listed(each.author for each in limits)}); an admin can review that, and approve it"
                 f" with `{' && '.join(each.approval for each in limits)}`"
             )
         if run is None or not run.may_be_granted:

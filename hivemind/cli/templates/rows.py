@@ -204,6 +204,9 @@ class View(Struct, frozen=True):
                 return bool(row["used_by"]) != (value == "true")
             case "status", _ if value in _DOCKER_STATUSES:
                 return row.get("status") in _DOCKER_STATUSES[value]
+            # As in the API, so that offboarding finds all that depends on a user.
+            case "owner", _ if _has(row.get("responsible", []), value):
+                return True
         # As with Docker, the name of an app also finds its containers.
         is_of_app = name == "name" and "app" in row and _has(row["app"], value)
         return is_of_app or _has(self._get_value("--filter", row, name), value)

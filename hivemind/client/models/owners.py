@@ -17,6 +17,7 @@ class Owned(Struct, frozen=True, kw_only=True):
         granted_by: the user who has given it that power; null if there is none.
         chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
             It also stops when one of them is deleted or lacks the permissions.
+        responsible: the users of `owner`, `granted_by` and `chosen_by` together.
         stopped: why it does not act, and the way out; null if it acts.
         stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
     """
@@ -30,6 +31,7 @@ class Owned(Struct, frozen=True, kw_only=True):
     stopped: str | None
     stops_with_owner: bool
     chosen_by: dict[str, str | None] = field(default_factory=dict)
+    responsible: list[str] = field(default_factory=list)
 
 
 class Owner(Struct, frozen=True, kw_only=True):
@@ -44,5 +46,6 @@ class Owner(Struct, frozen=True, kw_only=True):
     stopped: str | None
     stops_with_owner: bool
     chosen_by: dict[str, str | None] = field(default_factory=dict)
+    responsible: list[str] = field(default_factory=list)
     message: str
     warnings: list[str]

@@ -25,7 +25,7 @@ _COLUMNS = {
     "OWNER": "owner",
     "NODE POWER": "node_power",
     "STOPPED": "stopped",
-    "CHOSEN BY": "chosen_by",
+    "RESPONSIBLE": "responsible",
 }
 
 

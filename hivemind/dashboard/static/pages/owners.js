@@ -56,7 +56,7 @@ function Adopt({ row }) {
 
 export function Owners() {
   const { rows, error } = useRows("/owners");
-  const filters = { Owner: (/** @type {any} */ row) => row.owner ?? "none", Kind: (/** @type {any} */ row) => row.kind };
+  const filters = { Owner: (/** @type {any} */ row) => [row.owner ?? "none", ...row.responsible], Kind: (/** @type {any} */ row) => row.kind };
   return html`<${Page} title="Owners" command=${["owner", "ls"]}>
     <${Table} label="objects" rows=${rows} error=${error} columns=${COLUMNS} id=${describeOwned} filters=${filters} />
   <//>`;

@@ -30,7 +30,7 @@ const SPARE = 12;
  * @param {Column[]} props.columns
  * @param {(row: any) => string} props.id
  * @param {(row: any) => string} [props.href] the page of a row
- * @param {Record<string, (row: any) => string | null | undefined>} [props.filters] choices by their name
+ * @param {Record<string, (row: any) => string | string[] | null | undefined>} [props.filters] choices by their name
  * @param {any} [props.empty] shown instead of a table without rows, without actions: their dialogs would go when a row comes
  * @param {(row: any) => any} [props.note] what stands below a row, across all columns; for lists that are shown whole
  * @param {any} [props.actions] beside the search
@@ -52,7 +52,7 @@ export function Table({ label, rows, error = null, columns, id, href, filters = 
         return wanted.every((word) => text.includes(word));
       });
     }
-    for (const [name, value] of Object.entries(chosen)) if (value) kept = kept.filter((row) => filters[name]?.(row) === value);
+    for (const [name, value] of Object.entries(chosen)) if (value) kept = kept.filter((row) => [filters[name]?.(row)].flat().includes(value));
     const column = columns[order.column];
     if (!column && sorted) {
       // Of thousands of rows, mostly in order: the comparison of `TEXTS` would take too long for the first sight.
@@ -77,7 +77,7 @@ export function Table({ label, rows, error = null, columns, id, href, filters = 
   const choices = useMemo(
     () =>
       Object.entries(filters).map(([name, value]) => {
-        const values = new Set((rows ?? []).map((row) => value(row) ?? ""));
+        const values = new Set((rows ?? []).flatMap((row) => value(row) ?? ""));
         return { name, values: [...values].filter(Boolean).sort() };
       }),
     [rows],

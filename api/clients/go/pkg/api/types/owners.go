@@ -22,6 +22,8 @@ type Owned struct {
 	// ChosenBy: the users who have changed where it sends data or takes code from, by field; null for a deleted one. It
 	// also stops when one of them is deleted or lacks the permissions.
 	ChosenBy map[string]string `json:"chosen_by"`
+	// Responsible: the users of Owner, GrantedBy and ChosenBy together.
+	Responsible []string `json:"responsible"`
 }
 
 // Owner is the object with its new owner. Warnings: if it has power over nodes, who else can change what it runs.
@@ -35,6 +37,7 @@ type Owner struct {
 	Stopped        string            `json:"stopped"`
 	StopsWithOwner bool              `json:"stops_with_owner"`
 	ChosenBy       map[string]string `json:"chosen_by"`
+	Responsible    []string          `json:"responsible"`
 	Message        string            `json:"message"`
 	Warnings       []string          `json:"warnings"`
 }
