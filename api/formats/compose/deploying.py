@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from typing import Any
 
@@ -40,7 +41,7 @@ from consensus.model.published_port import PublishedPort
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
-from consensus.store.tables import list_keys
+from consensus.store.tables import list_keys, list_labelled
 
 log = structlog.get_logger()
 
@@ -181,14 +182,32 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
     call.identity.authorise_in(SEE_ENV, name)
     trial = call.follow_up()
     trial.warnings, trial.image_warnings = [], []
+    # In the form in which they are stored: with references in place of ciphertext.
+    _, source = await separate_decrypted(trial, name, body.compose, body.source, body.decrypted)
     try:
-        read = await trio.to_thread.run_sync(read_project, name, body.source, list_present(call.state, name))
+        read = await trio.to_thread.run_sync(read_project, name, source or body.source, list_present(call.state, name))
         if read.compose != body.compose:
+            _use_clients_home(call.state, name, read.compose)
             await deploy_project(
-                trial, name, StackBody(compose=read.compose, prune=False, dry_run=True), secret_variables
+                trial,
+                name,
+                StackBody(compose=read.compose, decrypted=body.decrypted, prune=False, dry_run=True),
+                secret_variables,
             )
     except* PermissionDenied as errors:
         raise PermissionDenied(f"source: {translate(errors).message}") from None
     except* ApiError as errors:
         # Files may need their client's folder. The server then cannot deploy them for anybody else either.
         log.debug("the source of a stack cannot be rehearsed", stack=name, code=translate(errors).code)
+
+
+def _use_clients_home(state: State, stack: str, compose: Mapping[str, Any]) -> None:
+    """Give mounts such as ``~/data`` the path that their app has, because `~` was the home of a client."""
+    home = os.path.expanduser("~").rstrip("/")
+    apps = {short(app.name): app for app in list_labelled(state, "apps", stack, LABEL, stack)}
+    for name, service in compose["services"].items():
+        paths = {each.mount_path: each.host_path for each in apps[name].spec.binds} if name in apps else {}
+        for mount in service.get("volumes", ()):
+            source, running = mount.get("source") or "", paths.get(mount.get("target"), "")
+            if source.startswith(f"{home}/") and running.endswith(source.removeprefix(home)):
+                mount["source"] = running

@@ -287,3 +287,33 @@ async def test_an_object_of_the_same_name_in_default_does_not_turn_the_checks_of
     on_node = schedule | {"target": {"type": "directory", "path": "/mnt"}}
     for request in (("PUT", "/backup-schedules/nightly", on_node), ("POST", "/cicd/pipelines", pipeline)):
         assert "nodes:update" in await team.refuse(team.member, request)
+
+
+def deploy_decrypted(more_source: str = "") -> Request:
+    value, ciphertext = "chosen-by-member", "ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]"
+    file = "services:\n  web:\n    image: web:1\n    environment: ['WORD=${WORD}']\n" + more_source
+    body = {
+        "compose": {"services": {"web": {"image": "web:1", "environment": {"WORD": value}}}},
+        "source": {"file": file, "variables": f"WORD={ciphertext}\n"},
+        "decrypted": [{"file": ".env", "name": "WORD", "value": value}],
+    }
+    return "PUT", "/stacks/shop", body
+
+
+async def test_a_source_with_encrypted_files_is_checked_too(team: Team) -> None:
+    assert (await team.refuse(team.member, deploy_decrypted("    privileged: true"))).startswith("source: ")
+
+
+async def test_a_members_decrypted_value_gets_power_only_by_an_approval(team: Team) -> None:
+    await team.send(team.member, deploy_decrypted())
+    request = await team.edit_files(team.admin, "web:1", "web:1\n    privileged: true")
+    await approve(team, await team.refuse(team.admin, request))
+    await team.send(team.admin, request)
+
+
+async def test_a_mount_below_the_clients_home_is_no_difference_of_the_source(team: Team) -> None:
+    for client, image in ((team.admin, "web:1"), (team.member, "web:2")):
+        agent = {"image": "agent:1", "volumes": [{"type": "bind", "source": "/home/ann/data", "target": "/data"}]}
+        file = f"services: {{web: {{image: '{image}'}}, agent: {{image: 'agent:1', volumes: ['~/data:/data']}}}}"
+        body = {"compose": {"services": {"web": {"image": image}, "agent": agent}}, "source": {"file": file}}
+        await team.send(client, ("PUT", "/stacks/shop", body))
