@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from api.http.errors import Unavailable
+from consensus.model.expansion import limit_request
 
 
 class Background:
@@ -32,6 +33,8 @@ class Background:
 
     async def _run_contained(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
         try:
-            await work()
+            # The rest of the request's budget could run out halfway.
+            with limit_request():
+                await work()
         except Exception as error:
             self._contain(unit, error)

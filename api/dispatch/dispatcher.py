@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Protocol
 
@@ -33,6 +33,7 @@ from api.resources.names import Names
 from api.resources.route import Route
 from api.resources.subject import Subject
 from consensus.log.errors import Unavailable
+from consensus.model.expansion import limit_request
 from consensus.model.namespace import NAME_PATTERN
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.rights.reach import EVERYWHERE, Reach
@@ -207,7 +208,9 @@ class Dispatcher(Struct, frozen=True):
                 return reply
 
     async def _run_write(self, call: Call) -> Response | Raw | Stream:
-        with self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
+        # A request without a body only reads what was accepted before, and a deletion must always work.
+        budget = nullcontext() if call.route.body is None else limit_request()
+        with budget, self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
             return _add_warnings(await call.route.handler(call), call.warnings)
 
     async def _run_read(self, call: Call) -> Response | Raw | Stream:

@@ -7,6 +7,7 @@ compose/       compose projects as stacks: apps, volumes, secrets and configs in
 catalog/       the templates of Coolify and Dokploy, as stacks
 helm/          Helm: repositories of charts, and the releases that were installed from them
 kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config files and network policies
+bounded_toml.py  reads TOML within the size limits; bounded_zstd.py: compressed records
 go_yaml.py     YAML as Helm and kubectl read and write it, with https://pkg.go.dev/sigs.k8s.io/yaml
 push_hooks.py  reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pushes
 pull_request_hooks.py  reads those about pull requests

@@ -15,7 +15,13 @@ from typing import Any
 
 import yaml
 
-from consensus.model.expansion import MAX_DEPTH, Allowance, TooLarge, check_depth
+from consensus.model.expansion import (
+    MAX_DEPTH,
+    Allowance,
+    TooLarge,
+    check_depth,
+    get_allowance,
+)
 
 FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MAX_KEY_CHARACTERS = 4096
@@ -144,7 +150,7 @@ def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], a
 @contextmanager
 def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Iterator[Any]:
     """Open a loader of `loader_class` for `text`, which is within the limits."""
-    _measure(text, loader_class, allowance or Allowance())
+    _measure(text, loader_class, allowance or get_allowance())
     loader = loader_class(text)
     try:
         yield loader

@@ -1,12 +1,15 @@
 """Limits on what a user's document may grow to while it is read.
 
 Aliases, variables, includes and ranges let a few bytes stand for gigabytes. Every reader counts what it makes against
-one `Allowance`, before it makes it.
+an `Allowance`, before it makes it. The allowances of a request also share its budget, so that many documents, or many
+passes over one, cannot multiply the limits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 from msgspec import Struct, structs
@@ -16,6 +19,9 @@ MAX_BYTES = 16 * 1024 * 1024
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
 """For requests that ask many things at once: batches and GraphQL."""
 MAX_VALUES = 1_000_000
+MAX_REQUEST_BYTES = 6 * MAX_BYTES
+MAX_REQUEST_VALUES = 6 * MAX_VALUES
+"""A request counts its document at each stage, such as template, compose project and specs."""
 MAX_DEPTH = 100
 """Schemas in custom resource definitions, the deepest real documents, have about 50 levels."""
 
@@ -43,6 +49,8 @@ class Allowance:
             raise TooLarge(f"more than {self._max_bytes >> 20} MiB (the limit), {self._growth} included")
         if self._values > self._max_values:
             raise TooLarge(f"more than {self._max_values:,} values (the limit), {self._growth} included")
+        if (budget := _request.get()) is not None and budget is not self:
+            budget.spend(size=size, values=values)
 
     def spend_text(self, text: str) -> str:
         """Counts a text that is about to be copied, and returns it. Raises TooLarge."""
@@ -63,6 +71,44 @@ class Allowance:
                     self.spend(size=sum(len(key) for key in keys if isinstance(key, str)), values=len(children))
                     inner += children
             level, depth = inner, depth + 1
+
+
+_request: ContextVar[Allowance | None] = ContextVar("request_budget", default=None)
+_document: ContextVar[Allowance | None] = ContextVar("document_allowance", default=None)
+
+
+@contextmanager
+def limit_request() -> Iterator[None]:
+    """Give all allowances one budget, in this task and in the tasks and threads that it starts."""
+    budget = Allowance("all documents of the request", max_bytes=MAX_REQUEST_BYTES, max_values=MAX_REQUEST_VALUES)
+    token = _request.set(budget)
+    try:
+        yield
+    finally:
+        _request.reset(token)
+
+
+@contextmanager
+def limit_document(growth: str) -> Iterator[None]:
+    """Give a block or a synchronous function one allowance, which `get_allowance` and `spend` use. Raises TooLarge."""
+    allowance = Allowance(growth)
+    token = _document.set(allowance)
+    try:
+        yield
+        # A lenient reader may have taken TooLarge for a syntax error, and skipped that part.
+        allowance.spend()
+    finally:
+        _document.reset(token)
+
+
+def get_allowance(growth: str = "aliases") -> Allowance:
+    """Return the allowance of the enclosing `limit_document`, or else a new one."""
+    return _document.get() or Allowance(growth)
+
+
+def spend(*, size: int = 0, values: int = 1) -> None:
+    """Count against `get_allowance`. Raises TooLarge."""
+    get_allowance().spend(size=size, values=values)
 
 
 def check_depth(depth: int) -> None:

@@ -8,10 +8,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from consensus.model.expansion import get_allowance
+
 PREFIX = "HIVEMIND_SECRET_"
 REFERENCE = re.compile(rf"\$\(({PREFIX}\w+)\)")
 VARIABLES_SECRET = "hivemind.variables"
 """The secret with the values for the references in a namespace's files, in the form of ``.env``."""
+GROWTH = "secret variables"
 SHORTEST = 4
 """A shorter value is in too many texts by chance. The logs of runs have the same limit."""
 SHORTEST_NUMBER = 6
@@ -24,8 +27,11 @@ EXPANDED_FIELDS = frozenset({
 
 
 def expand(text: str, variables: Mapping[str, str]) -> str:
-    """Return `text` with the values of its references.
+    """Return `text` with the values of its references. Raises TooLarge.
 
     Unknown ones stay: the API refuses them, but apps that version 0.5.0 accepted must still start.
     """
-    return REFERENCE.sub(lambda found: variables.get(found[1], found[0]), text) if PREFIX in text else text
+    if PREFIX not in text:
+        return text
+    allowance = get_allowance(GROWTH)
+    return REFERENCE.sub(lambda found: allowance.spend_text(variables.get(found[1], found[0])), text)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,18 @@ from api.formats.text_files import decode_file
 from hivemind.deploying.input_files import URLS, download, read
 
 MANIFEST_ENDINGS = (".yaml", ".yml", ".json")
+
+
+@contextmanager
+def limit_files() -> Iterator[None]:
+    """Apply the size limits to all files of the block together. Raises click.UsageError."""
+    from consensus.model.expansion import TooLarge, limit_document
+
+    try:
+        with limit_document("aliases and variables"):
+            yield
+    except TooLarge as error:
+        raise click.UsageError(f"the files have {error}") from None
 
 
 def read_documents(given: str) -> Iterator[Any]:

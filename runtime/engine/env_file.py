@@ -8,7 +8,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from consensus.model.secret_references import expand
+from consensus.model.expansion import TooLarge, limit_document
+from consensus.model.secret_references import GROWTH, expand
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import InvalidSpec
 
@@ -21,7 +22,7 @@ def read_env_file(path: str) -> dict[str, str]:
 def with_env_file(spec: ContainerSpec) -> ContainerSpec:
     """Return `spec` with the variables of its `env_file` in `env`, and with the values of its references to them.
 
-    Raises InvalidSpec if the file cannot be read.
+    Raises InvalidSpec if the file cannot be read, or the values are too large.
     """
     if not spec.env_file:
         return spec
@@ -29,6 +30,14 @@ def with_env_file(spec: ContainerSpec) -> ContainerSpec:
         secrets = read_env_file(spec.env_file)
     except OSError as error:
         raise InvalidSpec(f"{spec.name}: its secret variables cannot be read: {error}") from error
+    try:
+        return _expand_spec(spec, secrets)
+    except TooLarge as error:
+        raise InvalidSpec(f"{spec.name}: its settings have {error}") from None
+
+
+@limit_document(GROWTH)
+def _expand_spec(spec: ContainerSpec, secrets: Mapping[str, str]) -> ContainerSpec:
     return replace(
         spec,
         command=spec.command and tuple(expand(word, secrets) for word in spec.command),

@@ -10,7 +10,8 @@ import httpx2
 import trio
 from msgspec import Struct
 
-from consensus.model.secret_references import expand
+from consensus.model.expansion import TooLarge, limit_document
+from consensus.model.secret_references import GROWTH, expand
 from runtime.engine.base import Engine
 from runtime.engine.env_file import read_env_file
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
@@ -85,7 +86,11 @@ class Probes:
     ) -> ProbeResult | None:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
-        command = tuple(expand(word, secrets) for word in target.command)
+        try:
+            with limit_document(GROWTH):
+                command = tuple(expand(word, secrets) for word in target.command)
+        except TooLarge as error:
+            return ProbeResult(f"the check has {error}")
         try:
             result = await self._engine.exec(target.engine_id, command, timeout_s=timeout_s)
         except TimeoutError:
@@ -102,8 +107,12 @@ class Probes:
     async def _http(self, target: HttpTarget) -> ProbeResult:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
-        url = f"{target.scheme}://{_host(target.address)}:{target.port}{expand(target.path, secrets)}"
-        headers = {name: expand(value, secrets) for name, value in target.headers.items()}
+        try:
+            with limit_document(GROWTH):
+                url = f"{target.scheme}://{_host(target.address)}:{target.port}{expand(target.path, secrets)}"
+                headers = {name: expand(value, secrets) for name, value in target.headers.items()}
+        except TooLarge as error:
+            return ProbeResult(f"the check has {error}")
         if odd := [name for name, value in headers.items() if not (name + value).isascii()]:
             # Earlier versions have stored such headers.
             return ProbeResult(f"GET {target.path}: the header {odd[0]} cannot be sent, because it is not ASCII")

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 from msgspec import inspect
@@ -11,6 +15,7 @@ from api.catalog import all_routes
 from api.dispatch import batch
 from api.http.body import decode
 from api.http.errors import InvalidRequest
+from consensus.model import expansion
 from tests.api.conftest import Client, World
 
 DEEP = json.loads("[" * 300 + "]" * 300)
@@ -43,6 +48,25 @@ def test_every_body_that_takes_any_json_limits_its_depth() -> None:
     for kind, body in bodies.items():
         with pytest.raises(InvalidRequest, match="the limit of 100 levels"):
             decode(json.dumps(body).encode(), kind)
+
+
+@pytest.mark.slow
+def test_every_expansion_is_refused_under_a_memory_cap() -> None:
+    program = [sys.executable, "-m", "tests.api.expanding_requests"]
+    output = subprocess.check_output(program, cwd=Path(__file__).parents[2], text=True)
+    responses = [json.loads(line) for line in output.splitlines()]
+    assert len(responses) >= 71
+    assert [each for each in responses if each[1] != 400 or not re.search(r"the limit( of \d|\))", each[2])] == []
+
+
+async def test_the_stages_of_a_request_share_its_budget(admin: Client, monkeypatch) -> None:
+    monkeypatch.setattr(expansion, "MAX_REQUEST_BYTES", 50_000)
+    file = f"services: {{web: {{image: i, command: [{'x' * 10_000}]}}}}"
+    for _ in range(3):
+        assert (await admin.send("POST", "/stacks/s/compose", {"file": file}))[0] == 200
+    status, error = await admin.send("POST", "/catalog/install", {"template_files": {"a.yaml": file}})
+    assert status == 400
+    assert "all documents of the request" in error["message"]
 
 
 async def test_exposed_ranges_of_a_stack_are_counted(world: World) -> None:

@@ -15,10 +15,12 @@ import click
 import msgspec
 import pytest
 import yaml
+import zstandard
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from api.formats import go_yaml
+from api.formats import bounded_zstd, go_yaml
+from api.formats.catalog import folders
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.helm.charts.chart import read_archive
@@ -32,7 +34,11 @@ from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.path_patterns import PathPatterns
 from hivemind.cli.inputs import spec_file
 from hivemind.deploying.charts import load_values
-from hivemind.deploying.manifests import read_documents
+from hivemind.deploying.from_checkout.formats import fill_in
+from hivemind.deploying.manifests import limit_files, read_documents
+from runtime.engine.base import ContainerSpec
+from runtime.engine.env_file import with_env_file
+from runtime.engine.errors import InvalidSpec
 from runtime.tar_headers import BoundedMember
 
 ROOT = Path(__file__).parents[2]
@@ -56,9 +62,13 @@ YAML = {
 }
 
 
-def compose(file: str, variables: str = "", **files: str):
+def make_body(file: str, variables: str = "", **files: str) -> dict:
     beside = {name.replace("_", "."): {"content": text} for name, text in files.items()}
-    return read_project("s", msgspec.convert({"file": file, "variables": variables, "files": beside}, ComposeFiles))
+    return {"file": file, "variables": variables, "files": beside}
+
+
+def compose(file: str, variables: str = "", **files: str):
+    return read_project("s", msgspec.convert(make_body(file, variables, **files), ComposeFiles))
 
 
 def archive(files: dict[str, str | bytes]) -> bytes:
@@ -150,20 +160,20 @@ def services(body: str, count: int, first: str = "") -> str:
     return f"services:\n  base: {{image: i, {first}}}\n" + "".join(f"  s{i}: {{{body}}}\n" for i in range(count))
 
 
-COMPOSE: dict[str, Callable[[], object]] = {
-    "variables": lambda: compose(services("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
-    "variables of variables": lambda: compose(services("", 0), doubling("A0=x", "A{new}=$A{old}$A{old}")),
-    "nested defaults": lambda: compose(services("", 0, f"command: ['{'${A:-' * 5000}{'}' * 5000}']")),
-    "variables that are passed on": lambda: compose(services("image: i, environment: [A]", 200), f"A={LONG * 10}"),
-    "env_file": lambda: compose(services("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"),
-    "ranges of ports": lambda: compose(services("", 0, f"ports: [{'1-65535,' * 500}]")),
-    "extends": lambda: compose(services("extends: base", 200, f"command: [{LONG * 10}]")),
-    "a chain of extends": lambda: compose(doubling("services:\n  s0: {}", "  s{new}: {{extends: s{old}}}", 60)),
-    "include": lambda: compose(
+COMPOSE: dict[str, Callable[[], dict]] = {
+    "variables": lambda: make_body(services("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
+    "variables of variables": lambda: make_body(services("", 0), doubling("A0=x", "A{new}=$A{old}$A{old}")),
+    "nested defaults": lambda: make_body(services("", 0, f"command: ['{'${A:-' * 5000}{'}' * 5000}']")),
+    "variables that are passed on": lambda: make_body(services("image: i, environment: [A]", 200), f"A={LONG * 10}"),
+    "env_file": lambda: make_body(services("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"),
+    "ranges of ports": lambda: make_body(services("", 0, f"ports: [{'1-65535,' * 500}]")),
+    "extends": lambda: make_body(services("extends: base", 200, f"command: [{LONG * 10}]")),
+    "a chain of extends": lambda: make_body(doubling("services:\n  s0: {}", "  s{new}: {{extends: s{old}}}", 60)),
+    "include": lambda: make_body(
         "include: [f0.yml]", **{f"f{i}_yml": f"include: [f{i + 1}.yml, f{i + 1}.yml]" for i in range(30)}, f30_yml="{}"
     ),
-    "documents": lambda: compose("--- {}\n" * 6000),
-    "files of configs": lambda: compose(
+    "documents": lambda: make_body("--- {}\n" * 6000),
+    "files of configs": lambda: make_body(
         services("", 0) + "configs:\n" + "".join(f"  c{i}: {{file: a.txt}}\n" for i in range(500)), a_txt=LONG * 20
     ),
 }
@@ -172,7 +182,7 @@ COMPOSE: dict[str, Callable[[], object]] = {
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", COMPOSE)
 def test_a_compose_project_that_grows_is_refused(kind: str) -> None:
-    assert_refused(COMPOSE[kind])
+    assert_refused(lambda: read_project("s", msgspec.convert(COMPOSE[kind](), ComposeFiles)))
 
 
 @pytest.mark.slow
@@ -253,6 +263,35 @@ ARCHIVES: dict[str, Callable[[], bytes]] = {
 def test_a_chart_that_unpacks_to_too_much_is_refused(kind: str) -> None:
     data = ARCHIVES[kind]()
     assert_refused(lambda: read_archive(data))
+
+
+def test_a_stored_record_that_unpacks_to_too_much_is_refused() -> None:
+    packed = zstandard.compress(bytes(33 << 20))
+    assert_refused(lambda: bounded_zstd.decompress(packed))
+
+
+def test_the_manifests_of_a_folder_and_their_variables_share_the_limit(tmp_path: Path) -> None:
+    for name in "ab":
+        (tmp_path / f"{name}.yaml").write_text(f"kind: K\na: &a {LONG}\nb: [{'*a,' * 500}]")
+    assert_refused(limit_files()(lambda: list(read_documents(str(tmp_path)))))
+    assert_refused(limit_files()(lambda: fill_in(["x${A}"] * 1000, {"A": LONG})))
+
+
+def test_the_templates_of_a_source_share_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(folders, "MAX_SOURCE_BYTES", len(LONG))
+    for name in "ab":
+        (tmp_path / f"{name}.yaml").write_text(LONG)
+    with pytest.raises(OSError, match="exceed the limit"):
+        folders.read_templates(tmp_path)
+
+
+def test_a_node_refuses_a_container_whose_secret_references_grow(tmp_path: Path) -> None:
+    """The secret may have grown since the API accepted the app."""
+    file = tmp_path / "env"
+    file.write_bytes(msgspec.json.encode({"HIVEMIND_SECRET_A": LONG}))
+    spec = ContainerSpec(name="web", image="i", command=("x$(HIVEMIND_SECRET_A)",) * 1000, env_file=str(file))
+    with pytest.raises(InvalidSpec, match="16 MiB"):
+        with_env_file(spec)
 
 
 def test_a_long_header_is_refused_before_it_is_read() -> None:

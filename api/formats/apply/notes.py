@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from consensus.model.expansion import spend
+
 
 class Note(Struct, frozen=True):
     """A key of a compose file or a manifest that is not honoured.
@@ -16,6 +18,10 @@ class Note(Struct, frozen=True):
     place: str
     message: str
     refused: bool = False
+
+    def __post_init__(self) -> None:
+        # Each of thousands of notes may repeat a long name.
+        spend(size=len(self.place) + len(self.message))
 
     def __str__(self) -> str:
         return f"{self.place}: {self.message}"

@@ -21,9 +21,10 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.expansion import limit_document, spend
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
-from consensus.model.secret_references import EXPANDED_FIELDS, PREFIX, REFERENCE, SHORTEST, expand
+from consensus.model.secret_references import EXPANDED_FIELDS, GROWTH, PREFIX, REFERENCE, SHORTEST, expand
 from consensus.model.workload import WorkloadSpec
 
 _SHORTEST_NOTED = 8
@@ -44,6 +45,7 @@ def name_references(variables: Variables) -> dict[str, str]:
     return values
 
 
+@limit_document(GROWTH)
 def conceal(wanted: Wanted, variables: Variables) -> Wanted:
     """Return `wanted` with references for the values of `variables`, and with the secrets that hold them.
 
@@ -60,8 +62,11 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
     # A reference in the files stays whole, although its name may contain a value.
     pattern = re.compile("|".join([REFERENCE.pattern, *map(re.escape, sorted(names, key=len, reverse=True))]))
 
-    def hide(text: str) -> str:
-        return pattern.sub(lambda found: found[0] if found[1] else f"$({names[found[0]]})", expand(text, public))
+    def make_reference(found: re.Match[str]) -> str:
+        name = found[1] or names[found[0]]
+        # The spec gets the name, and the container the value.
+        spend(size=max(len(name), len(values.get(name, ""))))
+        return f"$({name})"
 
     def fill(content: ComposeContent) -> ComposeContent:
         content = decode_text(content)
@@ -76,7 +81,7 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
         referred: set[str] = set()
 
         def refer(text: str) -> str:
-            hidden = hide(text)
+            hidden = pattern.sub(make_reference, expand(text, public))
             referred.update(name for name in REFERENCE.findall(hidden) if name in values)
             return hidden
 

@@ -12,7 +12,7 @@ from api.formats.catalog.layout import Layout
 from api.formats.catalog.values import Values, is_within
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
-from consensus.model.expansion import Allowance
+from consensus.model.expansion import Allowance, get_allowance
 
 _EXAMPLE_HOST = re.compile(r"(?:([\w.-]+)\.)?(?:your-?domain|example)\.(?:com|org|net)")
 _VARIABLE = r"\$\{\w++[^${}]*+\}|\$\w++"
@@ -48,7 +48,11 @@ def move_hosts(layout: Layout, values: Values) -> None:
         layout.hints[host] = f"`--set {variable}={new}` moves it"
     if moves:
         layout.routes = {(moves.get(host, host), path): port for (host, path), port in layout.routes.items()}
-        layout.change_texts(partial(re.compile(r"\w[\w.-]*").sub, lambda found: moves.get(found[0], found[0])))
+
+        def move(found: re.Match[str]) -> str:
+            return get_allowance().spend_text(moves[found[0]]) if found[0] in moves else found[0]
+
+        layout.change_texts(partial(re.compile(r"\w[\w.-]*").sub, move))
 
 
 def require_https(layout: Layout, values: Values) -> None:

@@ -21,6 +21,7 @@ from api.formats.catalog.values import (
     make_user,
     sign_token,
 )
+from consensus.model.expansion import spend
 
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
@@ -92,6 +93,7 @@ def lay_out(name: str, text: str, values: Values) -> Layout:
     for variable, default in defaults.items():
         if domain := _DOMAIN.fullmatch(variable):
             address = addresses.get(_name_domain(domain)) or _name_host(values, _name_domain(domain), not addresses)
+            spend(size=len(address))
             layout.variables[variable] = f"https://{address}" if domain["kind"] == "URL" else address
         elif (made := _generate(variable, layout, values)) is not None:
             layout.variables[variable] = made
@@ -155,6 +157,7 @@ def _add_routes(
                 likely_port=likely,
                 has_evidence=bool(usual_port if is_main else checked),
             )
+        spend(size=len(host))
         address = host + path.rstrip("/")
         addresses[name] = min(addresses.get(name, address), address, key=len)
     return addresses

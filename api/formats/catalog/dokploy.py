@@ -6,7 +6,6 @@ Source: ``packages/server/src/templates`` in Dokploy/dokploy.
 from __future__ import annotations
 
 import re
-import tomllib
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
@@ -17,6 +16,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from api.formats import bounded_toml
 from api.formats.catalog.addresses import move_hosts, require_https
 from api.formats.catalog.folders import COMPOSE, INSTRUCTIONS, META, SETTINGS
 from api.formats.catalog.layout import About, BrokenTemplate, Layout, expect, map_texts
@@ -34,7 +34,10 @@ from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.stored_variables import write_variables
 from api.repeatable import RANDOM
-from consensus.model.expansion import Allowance, check_depth
+from consensus.model.expansion import (
+    check_depth,
+    get_allowance,
+)
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
 _SIZED: Mapping[str, tuple[Callable[[int], str], int]] = {
@@ -126,7 +129,7 @@ def _read_settings(text: str) -> _Settings:
     lenient = re.sub(r"\\\\|\\(?=[${])", r"\\\\", text).replace("\nmounts = []\n", "\n\n")
     for each in (text, lenient):
         try:
-            return expect(tomllib.loads(each), _Settings, SETTINGS)
+            return expect(bounded_toml.load(each), _Settings, SETTINGS)
         except (ValueError, RecursionError) as error:
             problem = str(error)
     raise BrokenTemplate(f"{SETTINGS}: {problem}")
@@ -203,7 +206,7 @@ class _Filler:
         self._declared = {name: _spell(value) for name, value in variables.items()}
         self._values = values
         self._known: dict[str, str] = {}
-        self._allowance = Allowance("variables")
+        self._allowance = get_allowance("variables")
         self._main = ""
 
     def fill(self, text: str, owner: str, depth: int = 0) -> str:

@@ -6,6 +6,7 @@ the places that these projects have for them, or else at the top.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,6 +20,7 @@ _BLUEPRINT = (SETTINGS, COMPOSE, META, INSTRUCTIONS)
 _PLACES = ("templates/compose", "blueprints")
 _SUFFIXES = (".yaml", ".yml")
 _MOST_BYTES = 1 << 20
+MAX_SOURCE_BYTES = 64 << 20
 PATTERNS = (
     f"/{LICENCE}*",
     *(f"{place}/*{suffix}" for place in ("", "/templates/compose") for suffix in _SUFFIXES),
@@ -39,7 +41,13 @@ def read_templates(path: Path, name: str = "") -> dict[str, str]:
     root = path.resolve()
     files = dict(_list_files(root, name or root.name))
     files[LICENCE] = min(root.glob(f"{LICENCE}*"), default=root / LICENCE)
-    return {key: _read_text(file) for key, file in files.items() if _is_plain(file) and key.isprintable()}
+    texts, size = {}, 0
+    for key, file in files.items():
+        if _is_plain(file) and key.isprintable():
+            texts[key] = _read_text(file)
+            if (size := size + len(texts[key])) > MAX_SOURCE_BYTES:
+                raise OSError(errno.EFBIG, f"the templates exceed the limit of {MAX_SOURCE_BYTES >> 20} MiB")
+    return texts
 
 
 def _list_files(root: Path, name: str) -> Iterator[tuple[str, Path]]:

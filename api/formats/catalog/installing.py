@@ -50,6 +50,7 @@ from api.specs.side_by_side import run_for_each
 from api.specs.stored_inputs import rely_on
 from api.views.stack import apps_by_stack, list_stack_names
 from consensus.log.features import CATALOG
+from consensus.model.expansion import TooLarge
 from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
 from consensus.model.namespace import name_from
 from consensus.model.secret_references import REFERENCE
@@ -320,7 +321,7 @@ def _suggesting_ports() -> Iterator[None]:
 
 def _render(state: State, template: Template, values: Values) -> tuple[Layout, Wanted]:
     """Return the template's project as its author has it. This blocks. Raises InvalidRequest."""
-    with _naming(template, BrokenTemplate, InvalidRequest):
+    with _naming(template, BrokenTemplate, InvalidRequest, TooLarge):
         layout = template.lay_out(values)
         return layout, _read(state, values.stack, layout.write(), {}).wanted
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import posixpath
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -18,10 +19,11 @@ from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.routes import EXTENSION
 from api.formats.compose.stored_variables import write_variables
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
-from consensus.model.expansion import Allowance, TooLarge
+from consensus.model.expansion import Allowance, TooLarge, get_allowance, limit_document, spend
 
 T = TypeVar("T")
 Service = dict[str, Any]
+_VALUES_PER_MOUNT = 20
 _BARE = re.compile(r"true|false|0|[1-9][0-9]{0,8}")
 """Texts that need no quotes, since docker compose reads them as it would with them."""
 
@@ -129,6 +131,7 @@ class Layout:
             if not port:
                 self.guesses.append(Guess(service, len(routes), has_evidence))
             self.routes[host, path] = port = port or likely_port or str(ASSUMED_PORT)
+            spend(size=len(host) + len(path) + len(port), values=1 + len(routes) // 10)
             # The defaults are not last: an update then cannot add them after a route that the user has replaced.
             route = {"domain": host, **TRAEFIK_DEFAULTS, **({"path": path} if path else {}), "port": port}
             extension["routes"] = [*routes, route | ({"strip_path": "true"} if strips and path else {})]
@@ -169,14 +172,20 @@ class Layout:
             # As Docker does for a missing path.
             self._files[f"{name}/"] = LocalFile(content="")
         if "ro" not in mode.split(","):
-            yield from (f"./{path}:{target.rstrip('/')}{path.removeprefix(name)}" for path in inside)
+            for path in inside:
+                spend(size=2 * len(path) + len(target), values=_VALUES_PER_MOUNT)
+                yield f"./{path}:{target.rstrip('/')}{path.removeprefix(name)}"
 
+    @limit_document("variables and indentation")
     def write(self) -> ComposeFiles:
+        """Return the project's files. Raises TooLarge."""
+        get_allowance().spend_tree(self.variables)
         document = {key: value for key, value in self.document.items() if value}
-        text = yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 20)
+        text = _CountedText()
+        yaml.dump(document, text, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 20)
         # A service may name the file, so it exists in any case.
         variables = write_variables(self.variables) or "# The template has no variables.\n"
-        return ComposeFiles(file=text, variables=variables, files=dict(self._files))
+        return ComposeFiles(file=text.getvalue(), variables=variables, files=dict(self._files))
 
 
 def expect(value: Any, kind: type[T], place: str) -> T:
@@ -219,6 +228,12 @@ def list_pairs(given: Any, place: str) -> list[tuple[str, str | None]]:
 
 def _confine(path: str) -> str:
     return posixpath.normpath(f"/{path.lstrip('/')}").lstrip("/")
+
+
+class _CountedText(io.StringIO):
+    def write(self, text: str, /) -> int:
+        spend(size=len(text), values=0)
+        return super().write(text)
 
 
 class _Dumper(yaml.SafeDumper):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from api.deps import Deps
 from api.dispatch.call import Call
-from api.formats.catalog.folders import PATTERNS, read_templates
+from api.formats.catalog.folders import MAX_SOURCE_BYTES, PATTERNS, read_templates
 from api.formats.catalog.model import CatalogSourceBody, CatalogSourceItem
 from api.formats.catalog.templates import Template, list_templates, name_licence, search_templates
 from api.http.errors import ApiError, InvalidRequest, NotFound, translate_refusal
@@ -36,7 +36,6 @@ from consensus.store.names import find_key
 from runtime.pipelines.checkout import RefMissing, Repository
 from runtime.pipelines.git_urls import CheckoutFailed, check_url
 
-_MOST_BYTES = 64 << 20
 _MOST_PACKED_BYTES = 2 << 20
 """The public collections have 170 and 310 KB."""
 _RETRY_S = 300.0
@@ -178,8 +177,8 @@ def _open_login(call: Call, secret: str) -> str:
 
 def _pack(files: Mapping[str, str], field: str) -> bytes:
     data = msgspec.msgpack.encode(files)
-    if len(data) > _MOST_BYTES or len(packed := zstandard.compress(data, 9)) > _MOST_PACKED_BYTES:
-        limits = f"{_MOST_BYTES >> 20} MiB of templates, and {_MOST_PACKED_BYTES >> 20} MiB when compressed"
+    if len(data) > MAX_SOURCE_BYTES or len(packed := zstandard.compress(data, 9)) > _MOST_PACKED_BYTES:
+        limits = f"{MAX_SOURCE_BYTES >> 20} MiB of templates, and {_MOST_PACKED_BYTES >> 20} MiB when compressed"
         raise InvalidRequest(f"{field}: expected at most {limits}")
     return packed
 

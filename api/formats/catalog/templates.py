@@ -14,7 +14,7 @@ from api.formats.catalog.folders import INSTRUCTIONS, LICENCE, META, SETTINGS, U
 from api.formats.catalog.layout import About, BrokenTemplate, Layout
 from api.formats.catalog.model import TemplateItem
 from api.formats.catalog.values import Values
-from consensus.model.expansion import TooLarge
+from consensus.model.expansion import TooLarge, limit_document
 
 _LICENCES = {
     r"\bMIT License": "MIT",
@@ -47,13 +47,14 @@ class Template(Struct, frozen=True, kw_only=True):
         if self.item.problem:
             raise BrokenTemplate(self.item.problem)
         try:
-            if SETTINGS in self.files:
-                layout = dokploy.lay_out(self.files, values)
-            else:
-                layout = coolify.lay_out(*next(iter(self.files.items())), values)
+            with limit_document("variables, generated values and files"):
+                if SETTINGS in self.files:
+                    layout = dokploy.lay_out(self.files, values)
+                else:
+                    layout = coolify.lay_out(*next(iter(self.files.items())), values)
+                layout.finish()
         except TooLarge as error:
             raise BrokenTemplate(f"it has {error}") from None
-        layout.finish()
         return layout
 
 

@@ -13,12 +13,15 @@ import msgspec
 
 from api.formats.catalog.model import TemplateVariable
 from api.repeatable import RANDOM, branch
+from consensus.model.expansion import spend
 from consensus.model.secret_references import PREFIX, SHORTEST, expand
 
 LETTERS = string.ascii_letters + string.digits
 LOWERCASE = string.ascii_lowercase + string.digits
 CENTURY_S = 100 * 365 * 86400
 _SECRET = re.compile(r"(PASS(WORD|WD|PHRASE)?|SECRET|TOKEN|KEY|SALT)S?\Z|SECRET_KEY", re.IGNORECASE)
+_VALUES_PER_VARIABLE = 20
+_VALUES_PER_DRAW = 4
 _NO_DOMAIN = "example.com"
 
 
@@ -106,12 +109,14 @@ class Values:
         return [*domain, *(each for each in required if not self._find(each.name, each.is_secret))]
 
     def _find(self, name: str, is_secret: bool) -> str | None:
+        spend(size=len(name), values=_VALUES_PER_VARIABLE)
         if name in self._given:
             return self._keep(name, self._given[name], is_secret)
         key = _make_key(name)
         return f"$({PREFIX}{key})" if key in self.secret else self.plain.get(key)
 
     def _keep(self, name: str, value: str, is_secret: bool) -> str:
+        spend(size=len(value))
         key = _make_key(name)
         if is_secret and len(value) >= SHORTEST:
             self.plain.pop(key, None)
@@ -132,6 +137,7 @@ def _make_key(name: str) -> str:
 
 
 def make_text(length: int, alphabet: str = LETTERS) -> str:
+    spend(values=_VALUES_PER_DRAW * length)
     return "".join(RANDOM.choice(alphabet) for _ in range(length))
 
 

@@ -23,13 +23,14 @@ from api.formats.compose.traefik_static import is_traefik
 from api.formats.compose.volume_settings import read_volume_policies
 from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.expansion import Allowance
+from consensus.model.expansion import Allowance, get_allowance, limit_document
 from consensus.model.volume import Volume
 
 _HONOURED = frozenset(ComposeService.__struct_encode_fields__)
 _NFS_OPTION = "addr="
 
 
+@limit_document("shared names, routes and warnings")
 def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
     """Return the objects that `project` describes.
 
@@ -38,6 +39,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}
     unsized, allowance = set(), Allowance("ranges of ports")
+    shared = Allowance("`volumes_from` and external names")
     unnumbered: dict[str, list[Port]] = {}
     inherited, warnings = inherit_volumes(project.services, Allowance("`volumes_from`"))
     notes += [Note(*warning) for warning in warnings]
@@ -45,9 +47,13 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     other_names, networks = map_aliases(services, notes), Networks(project, stack)
     for name, service in services.items():
         place = f"services.{name}"
+        # Inherited mounts and external names are shared until here.
+        shared.spend_tree((service.volumes, service.secrets, service.configs))
         mapping = ServiceMapping(name, service, stack, allowance)
         spec = replace(mapping.make_app(), **networks.make_fields(service))
         notes += mapping.notes
+        # Its texts may be shared with other services, and are copied when it is encoded. Ports are counted already.
+        get_allowance().spend_tree(replace(spec, ports=[]))
         valid = convert_or_note(msgspec.to_builtins(spec), AppSpec, place, notes)
         if valid is None:
             continue

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
+from api.formats import bounded_zstd
 from api.formats.compose.files import ComposeFiles
 from api.http.errors import Unavailable
 from api.specs.secret_values import has_value
@@ -145,5 +146,5 @@ def _pack(files: ComposeFiles) -> bytes:
 
 
 def _unpack(value: bytes) -> ComposeFiles:
-    files = msgspec.msgpack.decode(zstandard.decompress(value), type=StoredFiles)
+    files = msgspec.msgpack.decode(bounded_zstd.decompress(value), type=StoredFiles)
     return files if files.decrypted else _omit_decrypted(files)

@@ -25,6 +25,7 @@ from api.formats.compose.traefik_overlaps import ALWAYS, Claim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
 from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
+from consensus.model.expansion import get_allowance, spend
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
@@ -116,6 +117,7 @@ def translate_labels(
             result.notes.append(_note_no_route(where, error))
             continue
         names = (*(each.middlewares for each in entry_points.values()), options.get("middlewares", ""))
+        spend(size=sum(map(len, names)), values=len(names))
         options = {**options, "middlewares": ",".join(names)}
         # Of a Traefik outside of the file, the default entry points may have no TLS. A service's only router needs it.
         is_known = static.entry_points is not None or "entrypoints" in options or _has_tls(options)
@@ -275,6 +277,7 @@ def _may_refuse(middleware: Options) -> bool:
 
 def _add(result: Labelled, route: HttpRoute, where: str) -> None:
     """Add the route of a router. A router for HTTP and one for HTTPS make one route."""
+    get_allowance().spend_tree(route)
     problem = next(route.problems(), None)
     if problem is not None:
         raise NotCarried(f"{problem[0]}: {problem[1]}")
@@ -340,6 +343,7 @@ def _redirects(options: Options, middlewares: Middlewares) -> bool:
 
 
 def _expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[str]:
+    spend(size=len(names), values=1 + names.count(","))
     for name in filter(None, map(str.strip, names.split(","))):
         inner = middlewares.get(name.removesuffix("@docker"), {}).get("chain.middlewares")
         if inner is None or depth > 10:
@@ -351,6 +355,7 @@ def _expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Itera
 def _add_middleware(settings: dict[str, Any], name: str, options: Options, where: str, result: Labelled) -> None:
     if not options:
         raise NotCarried(f"middleware {name!r} is not in this file exactly once, and may protect the service")
+    spend(size=sum(map(len, options.values())), values=sum(1 + value.count(",") for value in options.values()))
     if any(option.startswith("forwardauth.") for option in options):
         login = RouteLogin(forward=translate_forward_auth(name, options))
         if settings.setdefault("login", login) != login:
@@ -397,6 +402,7 @@ def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ..
         ones, others = ([ipaddress.ip_network(each, strict=False) for each in texts] for texts in (first, second))
     except ValueError as error:
         raise NotCarried(f"allow_from: {error}") from None
+    spend(values=len(ones) * len(others) // 10)
     pairs = ((one, other) for one in ones for other in others if one.version == other.version and one.overlaps(other))
     common = tuple(dict.fromkeys(str(max(pair, key=lambda each: each.prefixlen)) for pair in pairs))
     if not common:

@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from consensus.model.expansion import check_depth, spend
+
 _TOKEN = re.compile(r"""\s*(?:(&&|\|\||[()!])|(\w+)\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)+)\))\s*""")
 _TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")
 
@@ -18,6 +20,7 @@ class NotCarried(Exception):
 
 Match = tuple[str | None, str, bool]
 """A domain, or None for any; a path, or "" for any; and whether only this path matches, not those below it."""
+_VALUES_PER_MATCH = 10
 _EVERYTHING: Match = (None, "", False)
 
 
@@ -76,34 +79,41 @@ def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match
                 raise NotCarried(f"{function}(…) in a rule is not supported")
 
 
-def _parse_either(tokens: list[str | list[Match]]) -> list[Match]:
-    matches = _parse_both(tokens)
+def _parse_either(tokens: list[str | list[Match]], depth: int = 0) -> list[Match]:
+    matches = _parse_both(tokens, depth)
     while tokens and tokens[0] == "||":
         tokens.pop(0)
-        matches = matches + _parse_both(tokens)
+        matches = matches + _parse_both(tokens, depth)
     return matches
 
 
-def _parse_both(tokens: list[str | list[Match]]) -> list[Match]:
-    matches = _parse_one(tokens)
+def _parse_both(tokens: list[str | list[Match]], depth: int) -> list[Match]:
+    matches = _parse_one(tokens, depth)
     while tokens and tokens[0] == "&&":
         tokens.pop(0)
-        others = _parse_one(tokens)
+        others = _parse_one(tokens, depth)
+        size = len(others) * _measure(matches) + len(matches) * _measure(others)
+        spend(size=size, values=_VALUES_PER_MATCH * len(matches) * len(others))
         matches = [both for one in matches for other in others if (both := _join_matches(one, other)) is not None]
     return matches
 
 
-def _parse_one(tokens: list[str | list[Match]]) -> list[Match]:
+def _parse_one(tokens: list[str | list[Match]], depth: int) -> list[Match]:
+    check_depth(depth)
     token = tokens.pop(0) if tokens else ""
     if isinstance(token, list):
         return token
     if token == "!":
-        _parse_one(tokens)
+        _parse_one(tokens, depth + 1)
         return [_EVERYTHING]
-    matches = _parse_either(tokens) if token == "(" else []
+    matches = _parse_either(tokens, depth + 1) if token == "(" else []
     if token != "(" or not tokens or tokens.pop(0) != ")":
         raise NotCarried("the rule is not complete")
     return matches
+
+
+def _measure(matches: list[Match]) -> int:
+    return sum(len(domain or "") + len(path) for domain, path, _ in matches)
 
 
 def _join_matches(one: Match, other: Match) -> Match | None:

@@ -8,7 +8,6 @@ Source: Traefik 3, "Install Configuration Options". The first source that exists
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
@@ -16,9 +15,11 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
+from api.formats import bounded_toml
 from api.formats.apply.wanted import ComposeContent
 from api.formats.compose.model import ComposeService
 from consensus.encoding import bounded_yaml
+from consensus.model.expansion import spend
 from consensus.model.quantity import is_count
 
 TRUE = ("true", "t", "1", "")
@@ -175,7 +176,9 @@ def _read_file(
             raise ValueError(f"its configuration in {path} is not a part of the project")
         try:
             text = content.content
-            tree = tomllib.loads(text) if path.endswith(".toml") else bounded_yaml.load(text, bounded_yaml.FastLoader)
+            tree = (
+                bounded_toml.load(text) if path.endswith(".toml") else bounded_yaml.load(text, bounded_yaml.FastLoader)
+            )
             return _flatten(tree or {})
         except (ValueError, yaml.YAMLError, RecursionError) as error:
             raise ValueError(f"{path} cannot be read: {error}") from None
@@ -192,6 +195,7 @@ def _flatten(tree: Any) -> dict[str, str]:
         if len(waiting) > _MAX_OPTIONS:
             raise ValueError(f"expected at most {_MAX_OPTIONS} options")
         if isinstance(value, dict) and value:
+            spend(size=len(name) * len(value))
             waiting += [(f"{name}.{str(key).lower()}".lstrip("."), inner) for key, inner in value.items()]
         elif isinstance(value, list):
             waiting += [(name, inner) for inner in value]

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats import bounded_zstd
 from api.formats.apply.decrypted import DecryptedValue, name_variables
 from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.helm.secrets import list_secrets
@@ -165,7 +166,7 @@ def load_revision(call: Call, secret: Secret, number: int) -> Revision:
         known = ", ".join(map(str, secret.versions))
         raise NotFound(f"release {get_release_name(secret)!r} has no revision {number}; there are: {known}")
     value = call.deps.secret_values.open(call.state, secret.name, number)
-    return msgspec.msgpack.decode(zstandard.decompress(value), type=Revision)
+    return msgspec.msgpack.decode(bounded_zstd.decompress(value), type=Revision)
 
 
 def plan_storage(

@@ -41,7 +41,7 @@ from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volu
 from api.formats.kubernetes.storage_classes import StorageClasses
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
-from consensus.model.expansion import Allowance
+from consensus.model.expansion import Allowance, get_allowance, limit_document, spend
 from consensus.model.image_update import expand_image_updates
 from consensus.model.job import JobSpec
 from consensus.model.namespace import name_from
@@ -67,9 +67,11 @@ _GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
 _COMPARISONS_PER_VALUE = 20
 _RIGHTS = ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
 
+_VALUES_PER_ROUTE = 15
 _IMAGE_UPDATES = "hivemind.image-updates"
 
 
+@limit_document("routes and warnings")
 def translate_manifests(
     documents: Iterable[Document],
     namespace: str,
@@ -392,6 +394,7 @@ class _Manifests:
         """Add the ports of a Service to the `fields` of an app, and how its name leads to them."""
         known = _PortIndex(fields["ports"])
         self._allowance.spend(values=len(known.ports) // 10 + 9 * len(service.ports or ()))
+        self._allowance.spend(size=len(name) * len(service.ports or ()))
         announced = []
         for port in service.ports or ():
             added = self._add_port(known, name, service, port, place)
@@ -458,6 +461,8 @@ class _Manifests:
                 continue
             annotations = (metadata.annotations if metadata is not None else None) or {}
             for app, fields in translate_ingress(place, spec, annotations, target, self._notes):
+                spend(values=_VALUES_PER_ROUTE)
+                get_allowance().spend_tree(fields)
                 routes.setdefault(app, []).append(fields)
             self._add_certificates(spec)
         for app, given in routes.items():

@@ -13,11 +13,12 @@ import click
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+from consensus.model.expansion import get_allowance
 from hivemind.deploying.changes import show_changes
 from hivemind.deploying.compose_files import find_files_in
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.from_checkout.paths import Checkout
-from hivemind.deploying.manifests import MANIFEST_ENDINGS, read_documents
+from hivemind.deploying.manifests import MANIFEST_ENDINGS, limit_files, read_documents
 from hivemind.deploying.orders import Orders, make_deploy_command
 from hivemind.deploying.outcome import Begun, Watch, add_deferred
 from hivemind.deploying.project import deploy_project
@@ -136,7 +137,8 @@ def _deploy_project(connection: Connection, order: StackOrder, checkout: Checkou
 def _deploy_manifests(connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> Begun:
     for file in files:
         checkout.require(str(file), file)
-    objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
+    with limit_files():
+        objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
 
     def send(stage: str) -> dict[str, Any]:
         body = {"objects": objects, "namespace": order.stack, "stage": stage}
@@ -156,7 +158,8 @@ def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files
     values: dict[str, Any] = {}
     keyring = _make_keyring(order)
     for file in files:
-        values = overlay_values(values, fill_in(load_values(str(file), keyring), order.variables))
+        with limit_files():
+            values = overlay_values(values, fill_in(load_values(str(file), keyring), order.variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
     answer = install_or_upgrade(connection, order.stack, body | describe_decrypted(keyring))
     for warning in answer["warnings"]:
@@ -173,7 +176,7 @@ def fill_in(value: Any, variables: Mapping[str, str]) -> Any:
     """Return a parsed document with ``${NAME}`` replaced in its texts. Other names stay, for scripts in containers."""
     match value:
         case str():
-            return _VARIABLE.sub(lambda found: variables.get(found[1], found[0]), value)
+            return _VARIABLE.sub(lambda found: get_allowance().spend_text(variables.get(found[1], found[0])), value)
         case dict():
             return {key: fill_in(item, variables) for key, item in value.items()}
         case list():

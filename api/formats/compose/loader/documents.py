@@ -14,7 +14,7 @@ import yaml
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.text_files import decode_file
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion import Allowance, TooLarge
+from consensus.model.expansion import Allowance, TooLarge, get_allowance
 
 _NULL = "tag:yaml.org,2002:null"
 _MERGE = "tag:yaml.org,2002:merge"
@@ -39,7 +39,7 @@ def parse_documents(
     `merges_lists`: whether `<<` accepts a list of texts. Coolify's parser does; docker compose does not.
     """
     try:
-        nodes = list(bounded_yaml.compose_all(decode_file(data), allowance or Allowance()))
+        nodes = list(bounded_yaml.compose_all(decode_file(data), allowance or get_allowance()))
     except (TooLarge, bounded_yaml.MisleadingSpace) as error:
         raise ComposeError(str(error)) from None
     except yaml.MarkedYAMLError as error:

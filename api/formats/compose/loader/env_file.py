@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from api.formats.compose.loader.errors import ComposeError, MalformedVariable
 from api.formats.compose.loader.interpolation import interpolate
-from consensus.model.expansion import Allowance, TooLarge
+from consensus.model.expansion import Allowance, TooLarge, get_allowance
 
 _NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
 _IMPORTED_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
@@ -58,7 +58,7 @@ def parse_env_variables(
     after a value are part of it.
     """
     found: dict[str, str] = {}
-    known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or Allowance("variables")
+    known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or get_allowance("variables")
     for one in _split_assignments(text, raw=raw):
         if one.text is None:
             if one.name in variables:

@@ -8,7 +8,12 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.formats.compose.loader.errors import ComposeError, MalformedVariable
-from consensus.model.expansion import Allowance, TooLarge, check_depth
+from consensus.model.expansion import (
+    Allowance,
+    TooLarge,
+    check_depth,
+    get_allowance,
+)
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR = re.compile(r":?[-?+]")
@@ -41,7 +46,7 @@ def interpolate(
         return text
     missing: set[str] = set() if unset is None else unset
     try:
-        return _expand(text, _Variables(variables, allowance or Allowance("variables")), missing, depth=0)
+        return _expand(text, _Variables(variables, allowance or get_allowance("variables")), missing, depth=0)
     except TooLarge as error:
         raise ComposeError(str(error)) from None
 

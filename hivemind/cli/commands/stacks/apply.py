@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.deploying.changes import show_changes, wait_for
-from hivemind.deploying.manifests import read_documents
+from hivemind.deploying.manifests import limit_files, read_documents
 
 _FILES = click.option(
     "--file",
@@ -40,7 +40,8 @@ _FILES = click.option(
 @pass_session
 def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, timeout: float) -> None:
     """Create or update what Kubernetes manifests describe."""
-    objects = [document for file in files for document in read_documents(file)]
+    with limit_files():
+        objects = [document for file in files for document in read_documents(file)]
     body = {"objects": objects, "dry_run": dry_run}
     if session.namespace is not None:
         body["namespace"] = session.namespace
@@ -60,7 +61,11 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
 @pass_session
 def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     """Delete what Kubernetes manifests describe. Volumes stay, unless --volumes is given."""
-    body: dict[str, Any] = {"objects": [each for file in files for each in read_documents(file)], "volumes": volumes}
+    with limit_files():
+        body: dict[str, Any] = {
+            "objects": [each for file in files for each in read_documents(file)],
+            "volumes": volumes,
+        }
     if session.namespace is not None:
         body["namespace"] = session.namespace
     answer = session.ask(lambda client: client.post("/manifests/delete", body))

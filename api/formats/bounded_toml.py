@@ -1,0 +1,30 @@
+"""Reads users' TOML within the limits of `consensus.model.expansion`."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from typing import Any
+
+from consensus.model.expansion import check_depth, get_allowance
+
+_PART = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
+_KEY = re.compile(
+    rf"(?:^[ \t]*+(?P<table>\[{{0,2}}+)|[{{,])[ \t]*+(?=(?P<key>{_PART}(?:[ \t]*+\.[ \t]*+{_PART})*+))", re.MULTILINE
+)
+"""Also matches inside of strings, which only overestimates."""
+_END_OF_KEY = re.compile(r"[ \t]*+[=\]]")
+_VALUES_PER_TABLE = 25
+
+
+def load(text: str) -> dict[str, Any]:
+    """Raises ValueError, such as TooLarge, and RecursionError."""
+    allowance = get_allowance()
+    # tomllib keeps each prefix of a dotted key, so its memory grows with the square of the key's length.
+    for found in _KEY.finditer(text):
+        if found["table"] or "." in found["key"]:
+            tables = sum(1 for _ in re.finditer(_PART, found["key"])) - (not found["table"])
+            check_depth(tables)
+            if _END_OF_KEY.match(text, found.end("key")):
+                allowance.spend(values=_VALUES_PER_TABLE * tables)
+    return tomllib.loads(text)
