@@ -188,6 +188,9 @@ def _header_parameters(route: Route[Any]) -> list[dict[str, Any]]:
         names["If-None-Match"] = "an ETag: 304 if the response has not changed"
     if classify_effects(route) is not Effects.UNTRACKED:
         names["Idempotency-Key"] = "retries with the same key, at any node, act only once and get the first response"
+    elif route.method == "POST" and route.replicated:
+        # Clients that were generated from released documents have this parameter.
+        names["Idempotency-Key"] = "ignored"
     if not route.reads and route.subject is not None:
         names["If-Match"] = "the resource's ETag: 412 if the resource has changed since"
     return [

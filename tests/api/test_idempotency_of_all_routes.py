@@ -58,7 +58,10 @@ async def test_the_openapi_document_and_the_manual_agree(admin: Client) -> None:
         f"{method.upper()} {path}"
         for path, methods in document["paths"].items()
         for method, operation in methods.items()
-        if method != "get" and all(each["name"] != "Idempotency-Key" for each in operation["parameters"])
+        if method != "get"
+        and all(
+            each["name"] != "Idempotency-Key" or each["description"] == "ignored" for each in operation["parameters"]
+        )
     }
     page = (Path(hivemind.__file__).parent / "docs" / "idempotency.md").read_text()
     assert set(re.findall(r"`(POST /\S+)`", page)) == without
