@@ -60,10 +60,14 @@ class _Field(Struct, frozen=True):
 
 
 def _unwrap(annotation: Any) -> Any:
+    if typing.get_origin(annotation) is typing.Annotated:
+        return _unwrap(typing.get_args(annotation)[0])
+    if typing.get_origin(annotation) is typing.Literal:
+        return type(typing.get_args(annotation)[0])
     if typing.get_origin(annotation) in (Union, types.UnionType):
         inner = [arg for arg in typing.get_args(annotation) if arg is not type(None)]
         scalars = [arg for arg in inner if arg in _SCALARS]
-        return inner[0] if len(inner) == 1 else (str if scalars else None)
+        return _unwrap(inner[0]) if len(inner) == 1 else (str if scalars else None)
     return annotation
 
 
