@@ -19,6 +19,7 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
         id: the provider's; empty until it has created the machine.
         provider: the name of the CloudProvider.
         state: ``pending``, ``running``, ``stopping``, ``stopped``, ``deleting``, ``failed`` or ``unknown``.
+        created_at: null if the provider does not say.
         managed: whether the cluster has created it. Others can only be listed.
         node_id: the node that it has become; null if it has not joined.
         pool: the node pool that it belongs to.
@@ -36,7 +37,7 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
     public_ip: str
     private_ip: str
     state: str
-    created_at: str
+    created_at: str | None
     tags: dict[str, str]
     managed: bool
     node_id: str | None
@@ -94,7 +95,7 @@ def instance_item(
         public_ip=instance.public_ip,
         private_ip=instance.private_ip,
         state=instance.state if machine is None else words.get(machine.phase, instance.state),
-        created_at=instance.created_at,
+        created_at=instance.created_at or None,
         tags=instance.tags,
         managed=machine is not None,
         node_id=machine.node_id if machine is not None and joined else None,

@@ -198,6 +198,8 @@ class PopulatedWorld(CopyWorld):
         await self._add_workloads()
         await self._add_stacks()
         await self._add_data()
+        # FakeCloud finds its machine at a provider of this name.
+        await self.send("POST", "/cloud/providers", map_creations("aws")["/cloud/providers"])
         await self.send("POST", "/addresses", {"address": "10.0.0.50"})
         await self.send("POST", "/tenants/demo/members", {"username": "demo"})
         for export in ("logging", "tracing"):

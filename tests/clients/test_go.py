@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -16,11 +15,9 @@ from pathlib import Path
 import pytest
 
 from api.catalog import all_routes
-from tests.support.cluster import Cluster, Node, clean_environment
+from tests.clients.go_toolchain import MODULE, build_program, make_environment
+from tests.support.cluster import Cluster, Node
 
-ROOT = Path(__file__).parents[2]
-MODULE = ROOT / "api/clients/go"
-PROGRAMS = Path(__file__).parent / "go"
 WITHOUT_METHOD = {"GET /docs", "GET /openapi.json", "POST /graphql", "DELETE /volumes/{}", "POST /cicd/webhooks/{}"}
 FOR_PROMETHEUS = {"GET /metrics/targets", "GET /containers/{}/metrics"}
 STREAMED = {
@@ -47,43 +44,16 @@ pytestmark = pytest.mark.timeout(900)
 """Go may have to compile its standard library first."""
 
 
-def _environment(folder: Path) -> dict[str, str]:
-    """An environment in which Go downloads nothing and uses the user's build cache."""
-    return {
-        **clean_environment(),
-        # Without the path in the cache's key, all copies of the module share one compilation.
-        "GOFLAGS": "-mod=mod -trimpath",
-        "GOPROXY": "off",
-        "GOTOOLCHAIN": "local",
-        "CGO_ENABLED": "0",
-        "GOCACHE": os.environ.get("GOCACHE") or str(Path.home() / ".cache/go-build"),
-        "HOME": str(folder),
-    }
-
-
 def _go(folder: Path, *arguments: str, **more: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["go", *arguments],
         cwd=MODULE,
-        env={**_environment(folder), **more},
+        env={**make_environment(folder), **more},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         timeout=600,
     )
-
-
-def _built(folder: Path, name: str) -> Path:
-    """Build an example program of the API reference, unchanged, within a copy of the client's module."""
-    copy = folder / "module"
-    if not copy.exists():
-        shutil.copytree(MODULE, copy)
-    shutil.copytree(PROGRAMS / name, copy / "programs" / name)
-    program = folder / name
-    argv = ["go", "build", "-o", str(program), f"./programs/{name}"]
-    done = subprocess.run(argv, cwd=copy, env=_environment(folder), capture_output=True, text=True, timeout=600)
-    assert done.returncode == 0, done.stderr
-    return program
 
 
 def _run_at(node: Node, program: Path, folder: Path, **more: str) -> subprocess.CompletedProcess[str]:
@@ -93,7 +63,7 @@ def _run_at(node: Node, program: Path, folder: Path, **more: str) -> subprocess.
     script = f"mount --bind {hosts} /etc/hosts && exec {program}"
     return subprocess.run(
         [*own_namespace, "sh", "-c", script],
-        env={**_environment(folder), **more},
+        env={**make_environment(folder), **more},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -104,14 +74,14 @@ def _run_at(node: Node, program: Path, folder: Path, **more: str) -> subprocess.
 @pytest.mark.go
 def test_the_example_programs_of_the_api_reference(three_nodes: Cluster, admin_token: str, tmp_path: Path) -> None:
     """`deploy` reads its token from the environment, `scale` from the file that `hivemind login` writes."""
-    deployed = _run_at(three_nodes.node(2), _built(tmp_path, "deploy"), tmp_path, HIVEMIND_TOKEN=admin_token)
+    deployed = _run_at(three_nodes.node(2), build_program(tmp_path, "deploy"), tmp_path, HIVEMIND_TOKEN=admin_token)
     assert deployed.returncode == 0, deployed.stderr
     lines = deployed.stdout.splitlines()
     assert lines[0] == "App ID: web-server"
     assert re.fullmatch(r"Container IDs: \[\S+ \S+\]", lines[1])
     assert lines[2:] == ["Service ID: web.local", "Message: Application deployed successfully"]
 
-    scale = _built(tmp_path, "scale")
+    scale = build_program(tmp_path, "scale")
     refused = _run_at(three_nodes.node(3), scale, tmp_path)
     assert refused.returncode == 1
     assert "Scaling failed: " in refused.stderr
@@ -135,7 +105,7 @@ def test_the_example_programs_of_the_api_reference(three_nodes: Cluster, admin_t
 @pytest.mark.go
 def test_programs_of_the_released_client_compile(tmp_path: Path) -> None:
     """The program uses the whole published API of version 0.2.0: all method signatures and all fields of types."""
-    assert _built(tmp_path, "published").exists()
+    assert build_program(tmp_path, "published").exists()
 
 
 @pytest.mark.go

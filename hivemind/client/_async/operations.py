@@ -16,7 +16,8 @@ class AsyncOperations(AsyncTransport):
     """Typed lists."""
 
     async def list_of(self, path: str, key: str, kind: type[T], query: Mapping[str, Scalar]) -> Page[T]:
-        return page_of(await self.get(path, **query), key, kind)
+        # Not by `get`, because a filter may be called `path`.
+        return page_of((await self.request("GET", path, params=query)).data, key, kind)
 
 
 def given(body: Mapping[str, Any]) -> dict[str, Any]:

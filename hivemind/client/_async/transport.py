@@ -97,8 +97,11 @@ class AsyncTransport(AsyncRequests):
         Raises as `request`, also from the iterator.
         """
         headers = {"Content-Type": "application/octet-stream"}
-        async with self._stream("POST", path, params, headers, pieces) as answer:
-            yield answer.aiter_bytes()
+        async with (
+            self._stream("POST", path, params, headers, pieces) as answer,
+            aclosing(AsyncItems(answer, answer.aiter_bytes(), partial(_unreachable, self.server))) as response,
+        ):
+            yield response
 
     async def upload(self, path: str, pieces: AsyncIterator[bytes], **params: Scalar) -> Response:
         """PUT a body of any length. A failed request is not repeated, as `pieces` can be read only once.

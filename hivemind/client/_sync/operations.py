@@ -17,7 +17,8 @@ class SyncOperations(SyncTransport):
     """Typed lists."""
 
     def list_of(self, path: str, key: str, kind: type[T], query: Mapping[str, Scalar]) -> Page[T]:
-        return page_of(self.get(path, **query), key, kind)
+        # Not by `get`, because a filter may be called `path`.
+        return page_of((self.request("GET", path, params=query)).data, key, kind)
 
 
 def given(body: Mapping[str, Any]) -> dict[str, Any]:

@@ -96,8 +96,11 @@ class SyncTransport(SyncRequests):
         Raises as `request`, also from the iterator.
         """
         headers = {"Content-Type": "application/octet-stream"}
-        with self._stream("POST", path, params, headers, pieces) as answer:
-            yield answer.iter_bytes()
+        with (
+            self._stream("POST", path, params, headers, pieces) as answer,
+            closing(SyncItems(answer, answer.iter_bytes(), partial(_unreachable, self.server))) as response,
+        ):
+            yield response
 
     def upload(self, path: str, pieces: Iterator[bytes], **params: Scalar) -> Response:
         """PUT a body of any length. A failed request is not repeated, as `pieces` can be read only once.

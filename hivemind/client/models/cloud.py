@@ -77,6 +77,7 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
         id: the provider's; empty until it has created the machine.
         provider: the name of the CloudProvider.
         state: ``pending``, ``running``, ``stopping``, ``stopped``, ``deleting``, ``failed`` or ``unknown``.
+        created_at: null if the provider does not say.
         managed: whether the cluster has created it. Others can only be listed.
         node_id: the node that it has become; null if it has not joined.
         pool: the node pool that it belongs to.
@@ -94,7 +95,7 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
     public_ip: str
     private_ip: str
     state: str
-    created_at: datetime
+    created_at: datetime | None
     tags: dict[str, str]
     managed: bool
     node_id: str | None

@@ -151,7 +151,7 @@ type TemplateStack struct {
 	// IsOutdated: whether its source has another version of the template; null if no source has the template.
 	IsOutdated *bool `json:"is_outdated"`
 	// NewImages: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
-	NewImages []NewerImage `json:"new_images"`
+	NewImages *[]NewerImage `json:"new_images"`
 }
 
 // NewerImage is a tag that points to another image than the one that a service runs.

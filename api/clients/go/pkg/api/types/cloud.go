@@ -71,7 +71,8 @@ type CloudInstance struct {
 	PublicIP     string `json:"public_ip,omitempty"`
 	PrivateIP    string `json:"private_ip,omitempty"`
 	// State: pending, running, stopping, stopped, deleting, failed or unknown.
-	State     string            `json:"state,omitempty"`
+	State string `json:"state,omitempty"`
+	// CreatedAt: null if the provider does not say.
 	CreatedAt *time.Time        `json:"created_at,omitempty"`
 	Tags      map[string]string `json:"tags,omitempty"`
 	// Managed: whether the cluster has created it. Others can only be listed.

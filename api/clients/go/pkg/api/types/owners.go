@@ -21,9 +21,9 @@ type Owned struct {
 	StopsWithOwner bool `json:"stops_with_owner"`
 	// ChosenBy: the users who have changed where it sends data or takes code from, by field; null for a deleted one. It
 	// also stops when one of them is deleted or lacks the permissions.
-	ChosenBy map[string]string `json:"chosen_by"`
+	ChosenBy *map[string]string `json:"chosen_by"`
 	// Responsible: the users of Owner, GrantedBy and ChosenBy together.
-	Responsible []string `json:"responsible"`
+	Responsible *[]string `json:"responsible"`
 }
 
 // Owner is the object with its new owner. Warnings: if it has power over nodes, who else can change what it runs.
