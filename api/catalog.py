@@ -15,7 +15,8 @@ from api.routes.nouns import MODULES
 @cache
 def get_route_table() -> RouteTable[Call]:
     """Raises RouteTableError if a route does not declare its access."""
-    return RouteTable(route for module in (*MODULES, batch, docs, graphql, stream) for route in module.ROUTES)
+    nouns = (route for module in MODULES for route in module.ROUTES)
+    return RouteTable((*nouns, *batch.ROUTES, *docs.make_routes(all_sockets()), *graphql.ROUTES, *stream.ROUTES))
 
 
 def all_routes() -> tuple[Route[Call], ...]:

@@ -56,6 +56,7 @@ async def graphql(call: Call) -> Raw:
 
 
 async def graphql_socket(call: SocketCall) -> None:
+    """Run GraphQL queries and subscriptions, with the subprotocol graphql-transport-ws."""
     from api.graphql.socket import PROTOCOL, Conversation
 
     protocols = call.headers.get("sec-websocket-protocol", "").split(",")

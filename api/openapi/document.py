@@ -5,11 +5,14 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from api.dispatch.sockets import TOKEN, SocketRoute
+from api.events.reference import EVENTS
 from api.http.errors import ErrorEnvelope
 from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON
@@ -28,6 +31,7 @@ _TYPES: Mapping[Kind, dict[str, Any]] = {
     Kind.TIME: {"type": "string"},
     Kind.DURATION: {"type": "string", "pattern": r"^(\d+(\.\d+)?(ms|s|m)?)+$"},
 }
+_BYTES = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
 _SCALAR_NAMES = {str: "string", int: "integer", float: "number", bool: "boolean"}
 _ERRORS = {
     400: "The request is not valid; the message names the field or parameter.",
@@ -61,10 +65,10 @@ _ANSWER_HEADERS = {
 }
 
 
-def build(routes: Iterable[Route[Any]], *, version: str) -> dict[str, Any]:
-    """The complete document as JSON values."""
+def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[SocketRoute] = ()) -> dict[str, Any]:
+    """The complete document as JSON values. OpenAPI cannot describe WebSockets, so an extension has `sockets`."""
     table = tuple(routes)
-    types: list[Any] = [ErrorEnvelope, Pagination]
+    types: list[Any] = [ErrorEnvelope, Pagination, *(kind for kind, _ in EVENTS.values())]
     for route in table:
         item = None if route.listing is None else route.listing.item
         types += [kind for kind in (route.body, route.answer, item) if kind is not None]
@@ -72,6 +76,8 @@ def build(routes: Iterable[Route[Any]], *, version: str) -> dict[str, Any]:
     unique = list(dict.fromkeys(types))
     schemas, components = msgspec.json.schema_components(unique, ref_template=_REF)
     schema_of = dict(zip(unique, schemas, strict=True))
+    _make_titles_unique(components)
+    components |= _event_schemas(schema_of)
     paths: dict[str, dict[str, Any]] = {}
     for route in table:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schema_of)
@@ -86,6 +92,7 @@ def build(routes: Iterable[Route[Any]], *, version: str) -> dict[str, Any]:
         "servers": [{"url": "/api"}],
         "security": [{"bearer": []}, {"basic": []}],
         "paths": paths,
+        "x-websockets": {socket.path: _socket(socket) for socket in sockets},
         "components": {
             "schemas": components,
             "securitySchemes": {
@@ -95,6 +102,46 @@ def build(routes: Iterable[Route[Any]], *, version: str) -> dict[str, Any]:
             "responses": {f"Error{status}": _error(status, schema_of) for status in _ERRORS},
         },
     }
+
+
+def _make_titles_unique(components: Mapping[str, dict[str, Any]]) -> None:
+    """Generators name classes by titles. Structs that share a name have keys such as ``api.routes.auth.KeyItem``."""
+    for key, schema in components.items():
+        if "." in key:
+            *_, module, name = key.split(".")
+            schema["title"] = module.title().replace("_", "") + name
+
+
+def _event_schemas(schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+    """Responses keep the open `EventItem`, so that generated clients accept the events of newer servers."""
+    variants = [
+        {
+            "type": "object",
+            "title": name.title().replace("_", "") + "Message",
+            "description": meaning,
+            "required": ["type", "data", "id"],
+            "properties": {"type": {"const": str(name)}, "data": schema_of[kind], "id": {"type": "string"}},
+        }
+        for name, (kind, meaning) in EVENTS.items()
+    ]
+    return {"KnownEvent": {"description": "An EventItem of a type that this version has.", "oneOf": variants}}
+
+
+def _socket(socket: SocketRoute) -> dict[str, Any]:
+    handler = socket.handler.func if isinstance(socket.handler, partial) else socket.handler
+    return {
+        "description": f"{inspect.getdoc(handler)} {_describe_access(socket)}",
+        "parameters": [*_path_parameters(socket), *map(_parameter, (*socket.parameters, TOKEN))],
+        "externalDocs": {"url": "/docs/websockets"},
+    }
+
+
+def _describe_access(route: Route[Any] | SocketRoute) -> str:
+    if route.access is Access.PUBLIC:
+        return "Open to all."
+    if route.permission:
+        return f"Needs permission `{route.permission}`, which role {route.access.role} has."
+    return "Needs a login, and permission for each object that it reads or changes, except the user's own account."
 
 
 def _error(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
@@ -120,17 +167,16 @@ def _operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any
             **{str(status): _other(route, status, kind, schema_of) for status, kind in route.other_answers},
         },
     }
-    access = "Open to every user."
     if route.access is Access.PUBLIC:
         operation["security"] = []
-        access = "Open to all."
     elif route.permission:
         operation["x-permission"] = route.permission
-        access = f"Needs permission `{route.permission}`, which role {route.access.role} has."
-    operation["description"] = f"{inspect.getdoc(route.handler)} {access}"
+    operation["description"] = f"{inspect.getdoc(route.handler)} {_describe_access(route)}"
     if route.body is not None:
         content = {"schema": schema_of[route.body], "example": example_of(route.body)}
         operation["requestBody"] = {"required": True, "content": {JSON: content}}
+    elif route.upload:
+        operation["requestBody"] = {"required": True, "content": _BYTES}
     return operation
 
 
@@ -143,7 +189,7 @@ def _other(route: Route[Any], status: int, kind: Any, schema_of: Mapping[Any, An
     return response
 
 
-def _path_parameters(route: Route[Any]) -> list[dict[str, Any]]:
+def _path_parameters(route: Route[Any] | SocketRoute) -> list[dict[str, Any]]:
     return [
         {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
         for name in re.findall(r"\{(\w+)\}", route.path)
@@ -204,6 +250,9 @@ def _success(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     response: dict[str, Any] = {"description": "Done.", "headers": headers}
     if route.media_type != JSON:
         response["content"] = {route.media_type: {"schema": {"type": "string"}}}
+        if not route.media_type.startswith("text/"):
+            # Generators drop a response if they know none of its media types.
+            response["content"] |= _BYTES
         return response
     if route.listing is not None:
         data, example = _page(route.listing, schema_of), _page_example(route.listing)

@@ -37,6 +37,8 @@ def _parts(document: dict[str, Any]) -> Iterator[str]:
     for path, operations in document["paths"].items():
         for method, operation in operations.items():
             by_tag.setdefault(operation["tags"][0], []).append(_operation(method, path, operation))
+    for path, socket in document["x-websockets"].items():
+        by_tag.setdefault("websockets", []).append(_operation("ws", path, {"summary": "", "responses": {}, **socket}))
     for tag, operations in sorted(by_tag.items()):
         yield f"<h2>{escape(tag)}</h2>" + "".join(operations)
     yield "</body></html>"
@@ -53,7 +55,7 @@ def _operation(method: str, path: str, operation: dict[str, Any]) -> str:
         inner += f"<table>{rows}</table>"
     body = operation.get("requestBody")
     if body is not None:
-        inner += "<p>Request</p>" + _code(next(iter(body["content"].values())).get("example"))
+        inner += "<p>Request</p>" + (_code(next(iter(body["content"].values())).get("example")) or "<p>Raw bytes.</p>")
     for status, response in operation["responses"].items():
         for media_type, content in response.get("content", {}).items():
             inner += f"<p>{status} <code>{escape(media_type)}</code></p>" + _code(content.get("example"))

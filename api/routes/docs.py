@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Any
 
 from api.dispatch.call import Call
+from api.dispatch.sockets import SocketRoute
 from api.http.responses import JSON, Raw, encode
 from api.openapi.document import build
 from api.openapi.page import render
@@ -13,39 +14,39 @@ from api.resources.route import Route, RouteTable
 from consensus.rights.access import Access
 
 
-@lru_cache(maxsize=4)
-def _document(table: RouteTable[Any], version: str) -> dict[str, Any]:
-    return build(table.routes, version=version)
+def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
+    """Return the routes of the document, which describes `sockets` beside the route table."""
 
+    @lru_cache(maxsize=4)
+    def _document(table: RouteTable[Any], version: str) -> dict[str, Any]:
+        return build(table.routes, version=version, sockets=sockets)
 
-@lru_cache(maxsize=4)
-def _encoded(table: RouteTable[Any], version: str) -> bytes:
-    return encode(_document(table, version))
+    @lru_cache(maxsize=4)
+    def _encoded(table: RouteTable[Any], version: str) -> bytes:
+        return encode(_document(table, version))
 
+    @lru_cache(maxsize=4)
+    def _page(table: RouteTable[Any], version: str) -> bytes:
+        return render(_document(table, version)).encode()
 
-@lru_cache(maxsize=4)
-def _page(table: RouteTable[Any], version: str) -> bytes:
-    return render(_document(table, version)).encode()
+    async def get_openapi(call: Call) -> Raw:
+        """Get the OpenAPI document."""
+        return Raw(_encoded(call.services.table, call.deps.settings.version), JSON)
 
+    async def get_docs(call: Call) -> Raw:
+        """Get the API reference as an HTML page."""
+        return Raw(_page(call.services.table, call.deps.settings.version), "text/html; charset=utf-8")
 
-async def get_openapi(call: Call) -> Raw:
-    """Get the OpenAPI document."""
-    return Raw(_encoded(call.services.table, call.deps.settings.version), JSON)
-
-
-async def get_docs(call: Call) -> Raw:
-    """Get the API reference as an HTML page."""
-    return Raw(_page(call.services.table, call.deps.settings.version), "text/html; charset=utf-8")
-
-
-ROUTES = (
-    Route(
-        method="GET",
-        path="/openapi.json",
-        access=Access.PUBLIC,
-        handler=get_openapi,
-        enveloped=False,
-        batchable=False,
-    ),
-    Route(method="GET", path="/docs", access=Access.PUBLIC, handler=get_docs, media_type="text/html", batchable=False),
-)
+    return (
+        Route(
+            method="GET",
+            path="/openapi.json",
+            access=Access.PUBLIC,
+            handler=get_openapi,
+            enveloped=False,
+            batchable=False,
+        ),
+        Route(
+            method="GET", path="/docs", access=Access.PUBLIC, handler=get_docs, media_type="text/html", batchable=False
+        ),
+    )

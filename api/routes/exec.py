@@ -25,6 +25,7 @@ _SETTINGS_SINCE = 3
 
 
 async def exec_in_container(call: SocketCall) -> None:
+    """Run a command in a container. A binary message starts with its channel: 0 stdin, 1 stdout, 2 stderr."""
     query, deps, task = call.query, call.services.deps, _find(call)
     command, tty = exec_socket.parse_command(query.text("command")), query.boolean("tty")
     container = choose_container(deps.replica.state.resolve_spec(task), query.text("container"))
@@ -76,7 +77,7 @@ def _env(text: str | None) -> dict[str, str]:
 
 
 async def forward_port(call: SocketCall) -> None:
-    """The messages are those of commands: stdin goes to the port, and stdout comes from it."""
+    """Connect to a container's port. Messages are as for exec: stdin goes to the port, and stdout comes from it."""
     deps, task = call.services.deps, _find(call)
     port = call.query.integer("port", least=1, most=65535)
     if port is None:

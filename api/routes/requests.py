@@ -12,6 +12,7 @@ from consensus.rights.access import Access
 
 
 async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> None:
+    """Send many REST requests over one connection, as JSON messages with `id`, `method`, `path` and `body`."""
     token = call.query.text(TOKEN.name)
     authorization = call.headers.get("authorization", "") if token is None else f"Bearer {token}"
     await call.socket.accept()

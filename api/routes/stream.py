@@ -77,6 +77,7 @@ async def stream_events(call: Call) -> Stream:
 
 
 async def event_websocket(call: SocketCall) -> None:
+    """Stream events as they happen, one JSON message each. The schema KnownEvent lists their types."""
     query, deps = call.query, call.services.deps
     wanted = Filter.of(deps.replica.state, call.reach, query.words("types"), query.words("resources"))
     require_live(deps.cluster)

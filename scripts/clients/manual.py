@@ -14,6 +14,7 @@ from typing import Any
 import click
 from msgspec import NODEFAULT, Struct, inspect, structs
 
+from api.events.reference import EVENTS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.forward_auth import ForwardAuth
@@ -28,7 +29,7 @@ from hivemind.config import DaemonConfig
 from hivemind.manual.markdown import anchor
 from hivemind.settings import FIRST_START, SETTINGS, RateLimits
 from scripts.clients.docs import doc_of
-from scripts.clients.structs import alternatives, info, structs_in
+from scripts.clients.structs import alternatives, info, is_nullable, structs_in
 
 _PART = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _TITLES = {
@@ -42,6 +43,13 @@ _TITLES = {
     HttpRoute: "Route",
     RouteLogin: "Login of a route",
     ForwardAuth: "Login server of a route",
+}
+_JSON_TYPES: dict[type[inspect.Type], str] = {
+    inspect.IntType: "integer",
+    inspect.FloatType: "number",
+    inspect.BoolType: "boolean",
+    inspect.ListType: "list",
+    inspect.DictType: "object",
 }
 _DURATION = frozenset({inspect.StrType, inspect.IntType, inspect.FloatType})
 
@@ -58,12 +66,27 @@ def _part(match: re.Match[str]) -> str:
         "settings": setting_lines,
         "commands": command_lines,
         "permissions": permission_lines,
+        "events": event_lines,
     }
     return f"{match[1]}\n" + "\n".join(lines[match[2]]()) + f"\n{match[3]}"
 
 
 def _cell(text: str) -> str:
     return " ".join(text.split()).replace("|", "\\|")
+
+
+def event_lines() -> Iterator[str]:
+    yield from ("| type | meaning | fields of `data` |", "| --- | --- | --- |")
+    for name, (kind, meaning) in EVENTS.items():
+        fields = (_event_field(field) for field in info(kind).fields if field.name != "timestamp")
+        yield f"| `{name}` | {meaning} | {', '.join(fields)} |"
+    yield ""
+
+
+def _event_field(field: inspect.Field) -> str:
+    notes = [_JSON_TYPES[type(each)] for each in alternatives(field.type) if not isinstance(each, inspect.StrType)]
+    notes += ["nullable"] * is_nullable(field.type) + ["optional"] * (not field.required)
+    return f"`{field.name}` ({', '.join(notes)})" if notes else f"`{field.name}`"
 
 
 def permission_lines() -> Iterator[str]:

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
-from api.catalog import all_routes
+from api.catalog import all_routes, all_sockets
 from api.http.responses import JSON
 from api.openapi.document import build
 from api.openapi.examples import example_of
 from api.resources.route import Route
+from tests.api.valid_requests import prepare_request
 
 ROUTES = all_routes()
-DOCUMENT = build(ROUTES, version="1")
+DOCUMENT = build(ROUTES, version="1", sockets=all_sockets())
 
 
 def refs(value: Any) -> list[str]:
@@ -59,7 +62,7 @@ def test_every_operation_documents_its_permission_and_path_parameters(route: Rou
 def contents(route: Route) -> Iterator[tuple[str, dict[str, Any]]]:
     """The documented JSON bodies of an operation, each with its name: "request", or the status of a response."""
     operation = DOCUMENT["paths"][route.path][route.method.lower()]
-    if "requestBody" in operation:
+    if JSON in operation.get("requestBody", {}).get("content", {}):
         yield "request", operation["requestBody"]["content"][JSON]
     for status, response in operation["responses"].items():
         if JSON in response.get("content", {}):
@@ -92,6 +95,29 @@ async def test_the_document_and_its_page_need_no_login_and_no_external_files(wor
     answer = await client.get("/api/openapi.json")
     assert (await answer.get_json())["openapi"] == "3.1.0"
     page = await (await client.get("/api/docs")).get_data(as_text=True)
-    assert page.count("<details>") == len(ROUTES)
+    assert page.count("<details>") == len(ROUTES) + len(all_sockets())
     assert "<script" not in page
     assert not re.findall(r'(?:src|href)="(?:https?:)?//', page)
+
+
+def test_every_websocket_is_in_the_document_and_the_manual() -> None:
+    page = (Path(__file__).parents[2] / "hivemind/docs/websockets.md").read_text()
+    for socket in all_sockets():
+        described = DOCUMENT["x-websockets"][socket.path]
+        assert not described["description"].startswith("None"), "its handler needs a docstring"
+        for word in (f"/api{socket.path}", *(parameter.name for parameter in socket.parameters)):
+            assert f"`{word}`" in page
+
+
+@pytest.mark.slow
+async def test_every_list_takes_the_documented_sort_keys_and_filters() -> None:
+    for route in (route for route in ROUTES if route.listing):
+        parameters = DOCUMENT["paths"][route.path]["get"]["parameters"]
+        assert len(parameters) == len({(each["name"], each["in"]) for each in parameters}), route.name
+        keys = next(each["schema"]["enum"] for each in parameters if each["name"] == "sort")
+        async with prepare_request(route) as request:
+            item = (await request.world.send("GET", request.path))[route.listing.key][0]
+            assert "name" in keys or "name" not in item, route.name
+            filters = {key: item[key] for key in keys if isinstance(item.get(key), str) and item[key]}
+            found = await request.world.send("GET", f"{request.path}?{urlencode(filters | {'sort': keys[0]})}")
+            assert item in found[route.listing.key], route.name
