@@ -12,6 +12,7 @@ full unshare util-linux
 full tini tini
 full - busybox-static
 full curl curl
+full jq jq
 full debootstrap debootstrap
 full gcc gcc
 full - libc6-dev
