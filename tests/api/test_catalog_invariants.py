@@ -32,6 +32,7 @@ APP = {"template": "app", "name": "book"}
         ),
         (coolify(db={"image": "mysql", "ports": ["3306:3306"]}), ["data"]),
         (coolify(db={"image": "mysql", "volumes": ["data:/var/lib/mysql", "logs:/var/log"]}), []),
+        (coolify(db={"image": "postgres:11", "volumes": ["data:/var/lib/postgresql/data"]}), ["dump"]),
         (make_template(hosts=("wiki.corp.test",)), ["domain"]),
         (make_template(f"A=ws://{MAIN}:81"), ["https", "route"]),
         (make_template(f"A={MAIN}", command="serve https://cdn.$A"), ["route"]),

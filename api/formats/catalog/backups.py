@@ -59,6 +59,11 @@ def plan_backups(
             )
             operation = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
             plan.operations[f"backups of volume {name}"], schedules = operation, [body]
+            plan.warnings += [
+                f"service {app}: it is not dumped, but backed up as files, because {each.server.why_no_dump}"
+                for app, each in storage.items()
+                if each.volume == name and each.server and each.server.why_no_dump
+            ]
         for each in schedules:
             plan.sentences.append(_describe_schedule(name, volume, each))
             plan.warnings += [*warn_of_retention(each, stack), *_warn_of_live_files(stack, name, volume, each)]

@@ -28,6 +28,7 @@ class Server(Struct, frozen=True):
         directory: where it writes its data.
         root: where its image expects the volume.
         preset: that of its dumps; None if it has none.
+        why_no_dump: the reason, if others of its kind have a preset.
         is_assumed: whether `directory` depends on a version that neither the tag nor the image has told.
         declares_root: whether the image is known to have a `VOLUME` at `root`.
     """
@@ -35,6 +36,7 @@ class Server(Struct, frozen=True):
     directory: str
     root: str
     preset: Literal["postgres", "mysql", "redis"] | None = None
+    why_no_dump: str = ""
     is_assumed: bool = False
     declares_root: bool = True
 
@@ -90,8 +92,8 @@ def find_server(app: AppSpec, image: ImageFacts, settings: str) -> Server | None
         is_postgres = kind.server.preset == "postgres"
         server = _VENDORS.get(f"{owner}/{name}") or (_describe_postgres(app, image) if is_postgres else kind.server)
         if owner.startswith("bitnami"):
-            # The presets do not know the variables that hold these images' passwords.
-            server = Server(f"/bitnami/{name}/data", f"/bitnami/{name}", declares_root=False)
+            why = "dumps do not support Bitnami's images" if kind.server.preset else ""
+            server = Server(f"/bitnami/{name}/data", f"/bitnami/{name}", why_no_dump=why, declares_root=False)
         option = re.search(
             rf"""(?:^[ \t]*|[ '"]--|-c ?| (?=-D))(?:{kind.option})[ =:'"]+(/[^\s'";]+)""", settings, re.M
         )
@@ -116,9 +118,11 @@ def _describe_postgres(app: AppSpec, image: ImageFacts) -> Server:
         is_versioned = major >= _VERSIONED_SINCE
     root = _POSTGRES_HOME if is_versioned else f"{_POSTGRES_HOME}/data"
     usual = f"{root}/{major or _VERSIONED_SINCE}/docker" if is_versioned else root
+    is_too_old = major is not None and major < _OLDEST_DUMPED
     return Server(
         posixpath.normpath(image.env.get("PGDATA") or usual),
         root,
-        None if major is not None and major < _OLDEST_DUMPED else "postgres",
+        None if is_too_old else "postgres",
+        why_no_dump=f"dumps need PostgreSQL {_OLDEST_DUMPED} or later" if is_too_old else "",
         is_assumed=major is None and "PGDATA" not in image.env,
     )
