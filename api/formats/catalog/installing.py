@@ -31,7 +31,7 @@ from api.formats.catalog.model import (
     TemplateStacksAnswer,
 )
 from api.formats.catalog.mounts import map_storage, warn_of_moved_data, warn_of_storage
-from api.formats.catalog.ports import list_published, warn_of_old_ports
+from api.formats.catalog.ports import has_taken_port, list_published, warn_of_old_ports
 from api.formats.catalog.protection import describe_copies, describe_pool, describe_unprotected, plan_volumes
 from api.formats.catalog.records import Record, Version, load_record, mark_files, plan_record
 from api.formats.catalog.sources import Catalog, list_sources
@@ -62,7 +62,6 @@ from consensus.store.tables import list_keys
 
 _SENT = "folder"
 """The source of a template that came with the request."""
-_TAKEN_PORT = re.compile(r"host_port \S+ is published")
 
 
 class _Project(Struct, frozen=True):
@@ -158,7 +157,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         **backups.operations,
     }
     order = StackBody(compose=project.read.compose, source=project.read.source, dry_run=body.dry_run, stage=body.stage)
-    with _suggesting_ports():
+    with _suggesting_ports(state, stack, project.wanted):
         done = await deploy_project(call, stack, order, list(values.secret.items()), more)
     # The values of a plan for a new stack are thrown away.
     known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
@@ -309,14 +308,14 @@ def _naming(template: Template, *kinds: type[Exception]) -> Iterator[None]:
 
 
 @contextmanager
-def _suggesting_ports() -> Iterator[None]:
+def _suggesting_ports(state: State, stack: str, wanted: Wanted) -> Iterator[None]:
     try:
         yield
     except* Conflict as errors:
-        message = translate(errors).message
-        if not _TAKEN_PORT.search(message):
+        if not has_taken_port(state, stack, wanted):
             raise
-        raise Conflict(f"{message}; choose another with `ports`, as in `--port TEMPLATE_PORT=NEW_PORT`") from None
+        advice = "remap the ports that are taken with `ports`, as in `--port OLD=NEW`"
+        raise Conflict(f"{translate(errors).message}; {advice}") from None
 
 
 def _render(state: State, template: Template, values: Values) -> tuple[Layout, Wanted]:

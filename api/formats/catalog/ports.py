@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from api.formats.apply.wanted import Wanted
 from api.formats.catalog.layout import Layout
 from api.http.errors import InvalidRequest
+from consensus.store.state import State
 
 _RANGE = r"(?P<first>[0-9]{1,5})(?:-(?P<last>[0-9]{1,5}))?"
 _SHORT = re.compile(rf"(?P<before>(?:.*:)?){_RANGE}(?P<after>:[0-9-]+(?:/\w+)?)")
@@ -56,6 +57,13 @@ def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
             raise InvalidRequest(f"ports.{old}: expected a range that ends at 65535 or below, got {first}-{last}")
         text = f"{parts['before']}{first}{f'-{last}' if parts['last'] else ''}{parts['after']}"
         entries[position] = entries[position] | {"published": text} if isinstance(entries[position], dict) else text
+
+
+def has_taken_port(state: State, stack: str, wanted: Wanted) -> bool:
+    """Return whether an app outside the stack publishes one of its ports."""
+    ports = (port.published for app in wanted.apps.values() for port in app.ports)
+    owners = (state.find_publisher(port) for port in ports if port is not None)
+    return any(state.apps[owner].spec.namespace != stack for owner in owners if owner is not None)
 
 
 def warn_of_old_ports(wanted: Wanted, ports: Mapping[str, int]) -> Iterator[str]:
