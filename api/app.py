@@ -33,7 +33,7 @@ from api.http.request import Request
 from api.http.responses import Reply, make_error_reply
 from api.resources.memo import Memo
 from api.resources.route import Route, RouteTable
-from api.site import acme_challenges, install, registry, static
+from api.site import acme_challenges, install, logos, registry, static
 from api.views.health_counts import HealthCounts
 from consensus.replica.challenges import PREFIX, Challenges
 from runtime.registry.messages import RegistryAnswer, RegistryRequest
@@ -159,6 +159,7 @@ class Api:
         if not (is_probe or request.path.startswith("/api/")):
             files = await (self._manual if request.path.startswith("/docs") else self._dashboard).load()
             file = static.respond(files, request, partial(self._list_member_origins, request.scope))
+            file = file or await logos.respond(self.dispatcher.services, request)
             if file is not None:
                 return file
         origins = self._list_origins(request.headers.get("origin"), request.scope)

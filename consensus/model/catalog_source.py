@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+
 from msgspec import Struct
 
 from consensus.model.namespace import Name
@@ -28,3 +30,13 @@ class CatalogSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     licence: str = ""
     read_at_s: float = 0.0
     files: bytes = b""
+
+    @property
+    def is_public_repository(self) -> bool:
+        """Whether each node can fetch the logos without a login. Otherwise they are among `files`."""
+        return bool(self.url) and not self.repository_secret
+
+    @property
+    def logo_key(self) -> str:
+        """The part of the logos' paths that outsiders cannot guess. It changes whenever the source is read."""
+        return hashlib.sha256(f"{self.commit} {self.read_at_s!r}".encode() + self.files[:4096]).hexdigest()[:32]

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from consensus.commands import AdvanceDeployment
 from consensus.model.deployment import Move
@@ -21,7 +22,7 @@ from tests.api.catalog_cluster import start_world
 from tests.api.conftest import Client
 from tests.api.test_scopes import scoped
 from tests.support.git_server import GitServer
-from tests.support.templates import make_coolify, make_dokploy
+from tests.support.templates import LOGO, make_coolify, make_dokploy
 
 FORMATS = pytest.mark.parametrize("make", [make_coolify, make_dokploy])
 BOOK = {"template": "book", "domain": "book.test"}
@@ -303,6 +304,28 @@ async def test_the_login_of_a_source_goes_only_to_its_repository(tmp_path: Path)
         assert set(other.logins) == {None}
     for url in (f"file://{tmp_path}", str(tmp_path), "ext::sh"):
         assert (await shop.admin.send("PUT", "/catalog/sources/team", {"url": url}))[1]["message"].startswith("url:")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("trusting")
+@pytest.mark.parametrize("login", ["", "ann:secret"])
+async def test_logos_come_from_the_pinned_commit_and_need_their_key(tmp_path: Path, login: str) -> None:
+    shop = await Shop().start({})
+    await shop.send("POST", "/security/secrets/create", {"name": "git", "value": "ann:secret"})
+    browser = shop.world.app.test_client()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(shop.world.app.background.run)
+        with GitServer(tmp_path, login=login) as git:
+            git.push("One", {"templates/compose/book.yaml": "# logo: svgs/a.svg", "public/svgs/a.svg": LOGO})
+            await shop.send("PUT", "/catalog/sources/team", {"url": git.url, "repository_secret": login and "git"})
+            git.push("Two", {"public/svgs/a.svg": "<svg/>"})
+            path = (await shop.send("GET", "/catalog/templates"))["templates"][0]["logo"]
+            response = await browser.get(path)
+        assert (await response.get_data(), response.content_type) == (LOGO.encode(), "image/svg+xml")
+        assert response.headers["Content-Security-Policy"].startswith("sandbox; default-src 'none'")
+        paths = (path, f"{path}s", "/logos/team/0/book")
+        assert [(await browser.get(each)).status_code for each in paths] == [200, 404, 404]
+        nursery.cancel_scope.cancel()
 
 
 async def test_references_are_not_deployed_by_a_user_who_cannot_fill_them_in() -> None:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults
+from tests.support.browser import faults, load
+from tests.support.cli import command_line
+from tests.support.templates import LOGO, save
 
 pytestmark = pytest.mark.browser
 
@@ -50,3 +53,22 @@ def test_a_search_ranks_name_matches_first(open_page: Any, cluster: Any) -> None
             expect(page.get_by_role("table", name="apps").get_by_role("link")).to_have_text(names)
         finally:
             client.delete("/api/catalog/sources/ranked").raise_for_status()
+
+
+def test_a_logo_is_shown_and_runs_no_script_when_opened_directly(open_page: Any, cluster: Any, tmp_path: Path) -> None:
+    cli = command_line(cluster, 1)
+    save({"drawn app.yaml": "# logo: svgs/a.svg", "svgs/a.svg": LOGO}, tmp_path)
+    assert cli("catalog", "source", "add", "logos", str(tmp_path)).exit_code == 0
+    try:
+        page = open_page("catalog")
+        logo = page.get_by_role("link", name="drawn app").locator("img")
+        expect(logo).to_have_js_property("naturalWidth", 9)
+        # In a window of its own, because the browser reports the blocked scripts as errors.
+        with page.context.browser.new_context() as window:
+            direct = window.new_page()
+            load(direct, logo.evaluate("image => image.src"))
+            assert direct.evaluate("[document.documentElement.tagName, window.ran, origin]") == ["svg", None, "null"]
+            load(direct, (tmp_path / "svgs/a.svg").as_uri())
+            assert direct.evaluate("window.ran"), "without the node's headers, the scripts do run"
+    finally:
+        assert cli("catalog", "source", "rm", "logos").exit_code == 0

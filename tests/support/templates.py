@@ -12,6 +12,9 @@ from pathlib import Path
 from api.formats.catalog.model import PUBLIC_SOURCES
 from tests.support.cluster import Cluster
 
+LOGO = """<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9" onload="window.ran = true">
+<script>window.ran = true</script><circle r="9"/></svg>"""
+"""Its scripts must never run."""
 _SCRIPT = """#!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n'
 ask() { psql "$DATABASE_URL" -qAt -c "$1"; }

@@ -5,6 +5,8 @@ Only `model` is imported before the first request for the catalogue.
 model.py        the requests and answers
 folders.py      finds the templates in a folder
 sources.py      fetches the collections, and keeps their templates in memory
+logo_files.py   finds the logos of the templates in a folder
+logos.py        a node's cache of logos
 templates.py    a template, and the choice of its reader
 coolify.py      reads a template of Coolify
 dokploy.py      reads a template of Dokploy

@@ -43,7 +43,7 @@ def read_templates(path: Path, name: str = "") -> dict[str, str]:
     files[LICENCE] = min(root.glob(f"{LICENCE}*"), default=root / LICENCE)
     texts, size = {}, 0
     for key, file in files.items():
-        if _is_plain(file) and key.isprintable():
+        if is_plain(file) and key.isprintable():
             texts[key] = _read_text(file)
             if (size := size + len(texts[key])) > MAX_SOURCE_BYTES:
                 raise OSError(errno.EFBIG, f"the templates exceed the limit of {MAX_SOURCE_BYTES >> 20} MiB")
@@ -54,15 +54,16 @@ def _list_files(root: Path, name: str) -> Iterator[tuple[str, Path]]:
     if (root / SETTINGS).exists():
         yield from ((f"{name}/{file}", root / file) for file in _BLUEPRINT)
         return
-    places = [root / place for place in _PLACES if _is_plain(root / place, is_folder=True)] or [root]
+    places = [root / place for place in _PLACES if is_plain(root / place, is_folder=True)] or [root]
     for entry in (entry for place in places for entry in sorted(place.iterdir()) if not entry.name.startswith(".")):
         if entry.suffix in _SUFFIXES:
             yield f"{entry.stem}.yaml", entry
-        elif _is_plain(entry / SETTINGS):
+        elif is_plain(entry / SETTINGS):
             yield from ((f"{entry.name}/{file}", entry / file) for file in _BLUEPRINT)
 
 
-def _is_plain(path: Path, *, is_folder: bool = False) -> bool:
+def is_plain(path: Path, *, is_folder: bool = False) -> bool:
+    """Return whether the absolute `path` exists, and leads through no link."""
     return (path.is_dir() if is_folder else path.is_file()) and path.resolve() == path
 
 

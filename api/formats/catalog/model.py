@@ -43,7 +43,8 @@ class CatalogSourceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields
         url: of a git repository, with ``https://``.
         branch: by default the repository's own default.
         repository_secret: a secret with an access token, or with a user and a password with a colon between them.
-        template_files: in place of `url`, the texts of a folder's files by their paths.
+        template_files: in place of `url`, the texts of a folder's files by their paths. ``NAME.logo`` is the logo of
+            a template, in base64.
     """
 
     url: Annotated[str, Meta(max_length=2048)] | None = None
@@ -73,6 +74,7 @@ class TemplateItem(Struct, frozen=True, kw_only=True):
         website: begins with ``https://`` or ``http://``, or is "".
         licence: of the template, not of the app.
         problem: why it cannot be installed; "" if no reason is known.
+        logo: the path of its logo on any node, outside ``/api``, which needs no login; "" if it has none.
     """
 
     id: str
@@ -85,6 +87,7 @@ class TemplateItem(Struct, frozen=True, kw_only=True):
     website: str
     licence: str
     problem: str
+    logo: str = ""
 
 
 class TemplatesAnswer(Struct, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
+from urllib.parse import quote
 
 import msgspec
 import trio
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from api.deps import Deps
 from api.dispatch.call import Call
+from api.formats.catalog import logo_files
 from api.formats.catalog.folders import MAX_SOURCE_BYTES, PATTERNS, read_templates
 from api.formats.catalog.model import CatalogSourceBody, CatalogSourceItem
 from api.formats.catalog.templates import Template, list_templates, name_licence, search_templates
@@ -149,9 +151,12 @@ async def read_source(
         try:
             check_url(source.url, ["https"])
             repository = Repository(source.url, _open_login(call, source.repository_secret), call.deps.urls)
+            patterns = PATTERNS if source.is_public_repository else (*PATTERNS, *logo_files.PATTERNS)
             with tempfile.TemporaryDirectory(prefix="hivemind-catalog-") as folder:
-                commit = await repository.check_out_parts(source.branch or "HEAD", Path(folder), PATTERNS)
+                commit = await repository.check_out_parts(source.branch or "HEAD", Path(folder), patterns)
                 files = await trio.to_thread.run_sync(read_templates, Path(folder), source.name)
+                if not source.is_public_repository:
+                    files = await trio.to_thread.run_sync(logo_files.embed_logos, Path(folder), files)
         except (CheckoutFailed, OSError) as error:
             raise InvalidRequest(f"{'branch' if isinstance(error, RefMissing) else 'url'}: {error}") from None
     templates = await trio.to_thread.run_sync(list_templates, source.name, files)
@@ -183,6 +188,17 @@ def _pack(files: Mapping[str, str], field: str) -> bytes:
     return packed
 
 
+def unpack_files(source: CatalogSource) -> dict[str, str]:
+    return msgspec.msgpack.decode(zstandard.decompress(source.files), type=dict[str, str])
+
+
 def _unpack(source: CatalogSource) -> list[Template]:
-    files = msgspec.msgpack.decode(zstandard.decompress(source.files), type=dict[str, str])
-    return list_templates(source.name, files)
+    files, prefix = unpack_files(source), f"/logos/{source.name}/{source.logo_key}/"
+    fetched = logo_files.list_logo_paths(files) if source.is_public_repository else {}
+
+    def add_logo(template: Template) -> Template:
+        name = template.item.name
+        has_logo = name in fetched or name + logo_files.EMBEDDED in files
+        return replace(template, item=replace(template.item, logo=prefix + quote(name))) if has_logo else template
+
+    return list(map(add_logo, list_templates(source.name, files)))

@@ -18,6 +18,7 @@ class Template(Struct, frozen=True, kw_only=True):
         website: begins with ``https://`` or ``http://``, or is "".
         licence: of the template, not of the app.
         problem: why it cannot be installed; "" if no reason is known.
+        logo: the path of its logo on any node, outside ``/api``, which needs no login; "" if it has none.
     """
 
     id: str
@@ -30,6 +31,7 @@ class Template(Struct, frozen=True, kw_only=True):
     website: str
     licence: str
     problem: str
+    logo: str = ""
 
 
 class Templates(Struct, frozen=True, kw_only=True):
@@ -79,6 +81,7 @@ class TemplateDetail(Struct, frozen=True, kw_only=True):
     website: str
     licence: str
     problem: str
+    logo: str = ""
     source_url: str
     commit: str
     needs_domain: bool = False

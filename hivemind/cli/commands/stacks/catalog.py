@@ -80,6 +80,7 @@ def info(session: Session, template: str) -> None:
     row = _send(session, "GET", f"/catalog/templates/{path_part(name)}", source=source or None)
     if session.output == "table":
         row["variables"] = {each["name"]: _describe_default(each) for each in row["variables"]}
+        row.pop("logo", None)
         row["wants"] = "\n".join(row["wants"])
     show(session.output, row)
 
@@ -136,11 +137,13 @@ def upgrade(session: Session, stack: str, retry: bool, dry_run: bool, detach: bo
         show(session.output, answer)
 
 
-def _read_folder(path: Path) -> dict[str, str]:
+def _read_folder(path: Path, *, with_logos: bool = False) -> dict[str, str]:
     from api.formats.catalog.folders import read_templates
+    from api.formats.catalog.logo_files import embed_logos
 
     try:
-        return read_templates(path)
+        files = read_templates(path)
+        return embed_logos(path, files) if with_logos else files
     except OSError as error:
         raise click.UsageError(f"{error.filename}: {error.strerror}") from None
 
@@ -325,7 +328,7 @@ def add(session: Session, name: str, place: str | None, branch: str | None, repo
     Without URL_OR_FOLDER, a public source that was removed comes back.
     """
     is_url = place is None or re.match(r"\w+://|[\w.-]+@[\w.-]+:", place)
-    body = {"url": place} if is_url else {"template_files": _read_folder(Path(place or ""))}
+    body = {"url": place} if is_url else {"template_files": _read_folder(Path(place or ""), with_logos=True)}
     _put_source(session, name, {**body, "branch": branch, "repository_secret": repository_secret})
 
 

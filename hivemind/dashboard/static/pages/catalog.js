@@ -10,6 +10,7 @@ import { useFields } from "../parts/form.js";
 import { TabbedPage } from "../parts/page.js";
 import { Empty, Status, prose } from "../parts/state.js";
 import { Table } from "../parts/table.js";
+import { Logo } from "./catalog/logo.js";
 import { Template } from "./catalog/template.js";
 import { Images, Upgrade, imageState } from "./catalog/upgrade.js";
 
@@ -24,7 +25,7 @@ const Warnings = ({ of = [] }) => of.map((warning) => html`<p key=${warning} cla
 
 /** @type {import("../parts/table.js").Column[]} */
 const TEMPLATES = [
-  { title: "App", value: (one) => one.name, width: "22%" },
+  { title: "App", value: (one) => one.name, show: (one) => html`<${Logo} of=${one} />${one.name}`, width: "24%" },
   { title: "Description", wraps: true, value: (one) => `${one.description} ${one.title} ${one.tags.join(" ")}`, show: (one) => one.problem || one.description, width: "50%" },
   { title: "Category", wide: true, value: (one) => one.category },
   { title: "Source", value: (one) => one.source },

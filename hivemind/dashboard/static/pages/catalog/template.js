@@ -11,6 +11,7 @@ import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Problem } from "../../parts/state.js";
 import { Plan } from "../deploy/compose-form.js";
 import { StackStatus } from "../stacks/sites.js";
+import { Logo } from "./logo.js";
 
 const UP = /** @type {[string, string][]} */ ([["Catalogue", "catalog"]]);
 const PROTECTION = [
@@ -29,7 +30,7 @@ export function Template({ source, name }) {
   const [result, setResult] = useState(/** @type {any} */ (null));
   if (!template) return html`<${Waiting} title=${name} up=${UP} error=${error} />`;
   const origin = [template.source_url || template.source, template.commit.slice(0, 7)].filter(Boolean).join(" at ");
-  return html`<${Page} title=${template.title} up=${UP} about=${template.description}>
+  return html`<${Page} title=${html`<${Logo} of=${template} />${template.title}`} up=${UP} about=${template.description}>
     <div class="deploy">
       ${result
         ? html`<${Result} answer=${result} />`

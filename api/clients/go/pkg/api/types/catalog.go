@@ -29,6 +29,8 @@ type Template struct {
 	Licence string `json:"licence"`
 	// Problem: why it cannot be installed; "" if no reason is known.
 	Problem string `json:"problem"`
+	// Logo: the path of its logo on any node, outside /api, which needs no login; "" if it has none.
+	Logo string `json:"logo"`
 }
 
 // TemplateDetail is a template with what it needs.
@@ -43,6 +45,7 @@ type TemplateDetail struct {
 	Website     string             `json:"website"`
 	Licence     string             `json:"licence"`
 	Problem     string             `json:"problem"`
+	Logo        string             `json:"logo"`
 	SourceURL   string             `json:"source_url"`
 	Commit      string             `json:"commit"`
 	NeedsDomain bool               `json:"needs_domain"`
@@ -204,7 +207,8 @@ type CatalogSource struct {
 	ReadAt *time.Time `json:"read_at,omitempty"`
 	// RepositorySecret: a secret with an access token, or with a user and a password with a colon between them.
 	RepositorySecret string `json:"repository_secret,omitempty"`
-	// TemplateFiles: in place of URL, the texts of a folder's files by their paths.
+	// TemplateFiles: in place of URL, the texts of a folder's files by their paths. NAME.logo is the logo of a
+	// template, in base64.
 	TemplateFiles map[string]string `json:"template_files,omitempty"`
 	Templates     *int              `json:"templates,omitempty"`
 	Warnings      []string          `json:"warnings,omitempty"`

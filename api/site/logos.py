@@ -1,0 +1,42 @@
+"""``/logos/SOURCE/KEY/TEMPLATE``: the logos of the catalogue.
+
+An ``<img>`` sends no token, so the path has a key that only the catalogue's users learn.
+"""
+
+from __future__ import annotations
+
+import hmac
+
+from api.dispatch.call import Services
+from api.http.errors import NotFound
+from api.http.request import Request
+from api.http.responses import Reply, make_reply
+
+_HEADERS = {
+    # An SVG that is opened directly is a document. Its scripts could otherwise read the dashboard's token.
+    "Content-Security-Policy": "sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src data:",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "Cache-Control": "private, max-age=31536000, immutable",
+}
+
+
+async def respond(services: Services, request: Request) -> Reply | None:
+    """Return the logo that `request` names; None for other paths and for a wrong key. Raises ApiError."""
+    parts = request.path.split("/")
+    if len(parts) != 5 or parts[1] != "logos" or request.method not in ("GET", "HEAD"):
+        return None
+    source = services.deps.replica.state.catalog_sources.get(parts[2])
+    if (
+        source is None
+        or not source.files
+        or not parts[3].isascii()
+        or not hmac.compare_digest(parts[3], source.logo_key)
+    ):
+        return None
+    from api.formats.catalog import logo_files, logos
+
+    data = await services.get_shared(logos.Logos).read(services, source, parts[4])
+    if (media_type := logo_files.detect_media_type(data)) is None:
+        raise NotFound(f"this node has no logo of template {parts[4]!r}")
+    return make_reply(200, data, media_type, dict(_HEADERS))
