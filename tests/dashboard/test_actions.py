@@ -254,3 +254,19 @@ def test_the_page_goes_on_when_its_node_dies(open_page: Any, cluster: Any) -> No
     finally:
         cluster.node(3).start()
         cluster.wait_ready([1, 2, 3])
+
+
+def test_the_page_leaves_a_node_without_a_leader_once_another_has_one(open_page: Any, cluster: Any) -> None:
+    def cut_off(socket: Any) -> None:
+        socket.connect_to_server().on_message(lambda text: socket.send(text.replace('"stale":false', '"stale":true')))
+
+    def prepare(page: Any) -> None:
+        page.route_web_socket(lambda url: f"//{cluster.node(3).address}:" in url, cut_off)
+        page.route("**/api/health", lambda route: route.abort())
+
+    page = open_page("apps", node=3, alone=True, prepare=prepare)
+    expect(page.locator(".connection.lost")).to_contain_text(f"{cluster.node(3).name} has no leader")
+    expect(page.get_by_role("link", name="web", exact=True)).to_be_visible()
+    page.unroute("**/api/health")
+    expect(page.locator(".connection")).to_contain_text("Connected to")
+    expect(page.locator(".connection")).not_to_contain_text(cluster.node(3).name)

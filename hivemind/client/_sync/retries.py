@@ -98,7 +98,7 @@ class SyncRetries:
         self._left: set[str] = set()
         self._failed_at_s: float | None = None
         self._paused_s = 0.0
-        self._has_reported = False
+        self._has_reported = self._may_have_run = False
 
     def __enter__(self) -> Self:
         return self
@@ -154,13 +154,14 @@ class SyncRetries:
         if error.stale and self._leave_stale(server):
             return True
         # An earlier attempt may have succeeded, which a stale node cannot know.
-        is_in_doubt = error.stale and self._attempts is not None and error.status in (404, 409, 412)
+        is_in_doubt = error.stale and self._may_have_run and error.status in (404, 409, 412)
         if is_retryable or is_in_doubt:
             return self._try_next(server, Failure.BUSY, error.after_s)
         self._failed_at_s = None
         return False
 
     def _try_next(self, server: str, failure: Failure, after_s: float) -> bool:
+        self._may_have_run |= failure is not Failure.REFUSED
         self._attempts = self._attempts or self._client._attempts()
         pause_s = self._attempts.pause_s(failure, time.monotonic(), after_s)
         if pause_s is None:

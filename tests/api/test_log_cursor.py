@@ -1,0 +1,39 @@
+"""A followed log is resumed without a gap or a duplicate."""
+
+from __future__ import annotations
+
+import itertools
+
+import msgspec
+import pytest
+
+from api.containers.log_cursor import LogCursor, Notice
+from api.http.errors import InvalidRequest
+from runtime.container_access import LogLine
+
+WRITTEN = [(1, b"a"), (2, b"b"), (2, b"c"), (2, b"c"), (2, b"d"), (3, b"d")]
+LINES = [LogLine("stdout", time_s, text, source) for time_s, text in WRITTEN for source in ("web-1", "web-2")]
+
+
+def test_any_two_interruptions() -> None:
+    for cuts in itertools.combinations_with_replacement(range(len(LINES) + 1), 2):
+        positions, received = {}, []
+        for cut in (*cuts, None):
+            cursor = LogCursor(msgspec.json.encode(positions).decode(), 0.0)
+            received += cursor.advance(LINES[:cut])
+            assert cursor.advance([Notice("stderr", 9.0, b"cannot read", "web-1")])
+            positions |= cursor.take_changes()
+        assert received == LINES, cuts
+
+
+@pytest.mark.parametrize("tail", [0, 2])
+def test_lines_before_the_tail_stay_out(tail: int) -> None:
+    first = LogCursor("{}", 2.5)
+    first.advance(LINES[10 - tail : 10])
+    assert LogCursor(msgspec.json.encode(first.take_changes()).decode(), 9.0).advance(LINES) == LINES[10:]
+
+
+@pytest.mark.parametrize("header", ["", "[]", '{"a": 1}', '{"a": [-1]}', '{"a": [1e99]}'])
+def test_a_malformed_cursor_is_refused(header: str) -> None:
+    with pytest.raises(InvalidRequest, match="X-Hivemind-Log-Cursor"):
+        LogCursor(header, 0.0)

@@ -1,0 +1,147 @@
+"""Clients prefer a current node, and those of a command wait through outages."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import httpx2
+import pytest
+
+import hivemind
+from hivemind.client import ApiError, ServerUnreachable, SyncClient, UnexpectedAnswer
+from hivemind.client.continuity import OUTAGE_S, Continuity
+from hivemind.client.multiplexed import CONTENT_TYPE
+
+REFUSED = httpx2.ConnectError("refused")
+
+
+def respond(status=200, *, index=5, leader="a", headers=None):
+    headers = {"X-Hivemind-Index": str(index), "X-Hivemind-Leader": leader, **(headers or {})}
+    return httpx2.Response(status, json={"success": status == 200, "data": index}, headers=headers)
+
+
+class Scripted(SyncClient):
+    """Gets `outcomes` in turn, and the last one for ever. Pauses take no time."""
+
+    def __init__(self, *outcomes, hosts="a", **options):
+        super().__init__(*(f"http://{each}" for each in hosts), transport=httpx2.MockTransport(self._take), **options)
+        self.outcomes, self.sent, self.paused_s = list(outcomes), [], 0.0
+
+    def _take(self, request):
+        self.sent.append(request)
+        outcome = self.outcomes.pop(0) if len(self.outcomes) > 1 else self.outcomes[0]
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome(request) if callable(outcome) else outcome
+
+    def _pause(self, seconds):
+        self.paused_s += seconds
+
+
+@pytest.mark.parametrize("status", [200, 401, 404, 503])
+def test_a_current_node_is_preferred(status):
+    client = Scripted(respond(status, leader=""), REFUSED, respond(index=9), hosts="abc")
+    assert (client.get("/apps"), client.server) == (9, "http://c")
+
+
+def test_stale_reads_remain_available():
+    remarks = []
+    assert Scripted(respond(leader=""), hosts="ab", continuity=Continuity(remarks.append)).request("GET", "/apps").stale
+    assert remarks == ["warning: http://a has no leader, so its state may be stale"]
+    with pytest.raises(ApiError) as missing:
+        Scripted(respond(404, leader=""), hosts="ab").get("/apps/web")
+    assert missing.value.stale
+
+
+def test_a_stale_node_cannot_refuse_a_write_that_may_have_succeeded():
+    assert Scripted(httpx2.ReadError("reset"), respond(404, leader=""), respond()).delete("/apps/web") == 5
+
+
+@pytest.mark.parametrize(
+    "setback",
+    [
+        REFUSED,
+        httpx2.ReadTimeout("frozen"),
+        httpx2.Response(502, text="from a proxy"),
+        respond(429, headers={"Retry-After": "12", "X-RateLimit-Remaining": "0"}),
+        respond(404, leader=""),
+        respond(leader=""),
+        respond(index=4),
+    ],
+)
+def test_a_command_waits_and_says_so_once(setback):
+    remarks = []
+    client = Scripted(respond(), *[setback] * 20, respond(index=9), continuity=Continuity(remarks.append))
+    assert ([client.get("/apps"), client.get("/apps")], len(remarks)) == ([5, 9], 1)
+
+
+def test_a_command_gives_up_and_does_not_wait_twice():
+    client = Scripted(respond(), REFUSED, continuity=Continuity(print))
+    client.get("/apps")
+    for _ in range(2):
+        with pytest.raises(ServerUnreachable):
+            client.get("/apps")
+    assert OUTAGE_S / 2 < client.paused_s <= OUTAGE_S
+
+
+def test_a_lockout_is_not_waited_for():
+    locked = respond(429, headers={"Retry-After": "60", "X-RateLimit-Remaining": "90"})
+    with pytest.raises(ApiError):
+        Scripted(locked, respond(), continuity=Continuity(print)).post("/auth/login")
+
+
+def test_a_command_moves_to_a_saved_node_and_stays_there():
+    continuity = Continuity(print, lambda: ["http://b"])
+    client = Scripted(respond(), REFUSED, respond(), continuity=continuity)
+    client.get("/apps")
+    client.post("/scale")
+    assert client.sent[1].headers["Idempotency-Key"] == client.sent[-1].headers["Idempotency-Key"]
+    assert Scripted(respond(), continuity=continuity).server == "http://b"
+
+
+def test_every_command_gets_its_clients_from_the_session():
+    """Only those wait through outages. `wait` has a loop of its own, and the daemon repeats a deploy from git."""
+    root = Path(hivemind.__file__).parent
+    files = [*root.glob("cli/**/*.py"), *root.glob("deploying/**/*.py")]
+    found = {str(each.relative_to(root)) for each in files if re.search(r" (Plain|Sync)?Client\(", each.read_text())}
+    assert found == {
+        "cli/connection/session.py",
+        "cli/commands/monitoring/status.py",
+        "deploying/from_checkout/main.py",
+    }
+
+
+def frame(channel, payload):
+    return bytes([channel, 0, 0, 0, 0, 0, 0, len(payload)]) + payload
+
+
+def send_log(*frames):
+    return httpx2.Response(200, content=b"".join(frames), headers={"Content-Type": CONTENT_TYPE})
+
+
+BEGIN = frame(4, b'{"cursor":{"":0}}')
+BATCHES = [
+    frame(1, b"one\n") + frame(4, b'{"cursor":{"":1}}'),
+    frame(2, b"two\n") + frame(4, b'{"cursor":{},"end":true}'),
+]
+
+
+def test_a_log_is_resumed_wherever_it_breaks():
+    def resume(request):
+        return send_log(
+            frame(4, b'{"cursor":{}}'), *BATCHES[json.loads(request.headers["X-Hivemind-Log-Cursor"])[""] :]
+        )
+
+    whole, client = b"".join(BATCHES), Scripted(hosts="ab")
+    for cut in range(len(whole) + 1):
+        client.outcomes = [send_log(BEGIN, whole[:cut]), resume]
+        with client.follow_logs("c") as lines:
+            assert list(lines) == ["one", "two"], cut
+
+
+def test_an_older_node_does_not_repeat_a_log():
+    client = Scripted(send_log(BEGIN, BATCHES[0]), send_log(frame(1, b"one\n")))
+    with pytest.raises(UnexpectedAnswer, match="too old"), client.follow_logs("c") as lines:
+        list(lines)
