@@ -18,7 +18,7 @@ from typing import Any
 import hivemind
 from hivemind.client import Basic, SyncClient
 
-STACK = "managed"
+STACK = f"managed{os.getpid()}"
 SERVICE = {"image": "busybox:local", "command": ["sleep", "3600"], "stop_grace_period": "200ms"}
 
 

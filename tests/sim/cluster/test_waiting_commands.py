@@ -25,6 +25,11 @@ COMMANDS = {
     "app deploy": [APP],
     "app update": [APP, "app update {name} -e A=1"],
     "app scale": [APP, "app scale {name} 2"],
+    "app rollback": [APP, "app update {name} -e A=1", "app rollback {name}"],
+    "volume move": [
+        "app deploy --name {name} --image web -v {name}:/data -- sleep 9000",
+        "volume move {name} {elsewhere}",
+    ],
     "stack deploy": ["stack deploy {name} -f {folder}/compose.yaml"],
     "stack restart": ["stack deploy {name} -f {folder}/compose.yaml", "stack restart {name}"],
     "job run": ["job create --name {name} --image job --schedule @yearly -- sleep 5", "job run {name} --wait"],
@@ -107,11 +112,20 @@ class Fault:
 def test_a_command_survives(cluster, monkeypatch, tmp_path, command, kind):
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     name = f"case{next(_numbers)}"
-    *before, waiting = (shlex.split(each.format(name=name, folder=tmp_path)) for each in COMMANDS[command])
-    for words in before:
-        done = cluster.cli(1, *words)
+
+    def split(line):
+        elsewhere = None
+        if "{elsewhere}" in line:
+            with cluster.client(1) as client:
+                holder = client.get(f"/api/volumes/{name}").json()["data"]["node_id"]
+            elsewhere = next(node.name for node in cluster.nodes if node.name != holder)
+        return shlex.split(line.format(name=name, folder=tmp_path, elsewhere=elsewhere))
+
+    for line in COMMANDS[command][:-1]:
+        done = cluster.cli(1, *split(line))
         assert done.returncode == 0, done.stderr
-    fault = Fault(cluster, monkeypatch, kind, (lambda request: "/logs" in request.path) if command == "run" else None)
+    waiting, path = split(COMMANDS[command][-1]), {"run": "/logs", "volume move": "/move"}.get(command)
+    fault = Fault(cluster, monkeypatch, kind, path and (lambda request: request.path.endswith(path)))
     done = cluster.cli(fault.number, *waiting)
     fault.finish(cluster)
     assert done.returncode == 0, done.stderr
