@@ -28,6 +28,7 @@ COMMANDS = {
     "app rollback": [APP, "app update {name} -e A=1", "app rollback {name}"],
     "volume move": [
         "app deploy --name {name} --image web -v {name}:/data -- sleep 9000",
+        "app stop {name}",
         "volume move {name} {elsewhere}",
     ],
     "stack deploy": ["stack deploy {name} -f {folder}/compose.yaml"],
@@ -51,6 +52,8 @@ CASES = [
     pytest.param(command, kind, marks=pytest.mark.slow if IN_CI.get(command) == kind else pytest.mark.soak)
     for command in COMMANDS
     for kind in ("rate limit", "restart", "leader change")
+    # The leader may have the volume, and then the move rightly fails.
+    if (command, kind) != ("volume move", "leader change")
 ]
 _numbers = itertools.count()
 
