@@ -7,13 +7,10 @@ asks only if this node has entries that it has not applied yet, and once more be
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import trio
 
 from api.deps import Deps
-from api.http.errors import NotFound
 from consensus.log.errors import Unavailable
 from consensus.store.state import State
 
@@ -46,16 +43,6 @@ class CatchUp:
             return True
         age_s = trio.current_time() - self._failed_at_s
         return age_s <= REST_S and (cluster.is_behind or (cluster.last_leader_contact_s or 0.0) > age_s)
-
-    @contextmanager
-    def mark_unconfirmed(self) -> Iterator[None]:
-        """Add to the message of a NotFound that it comes from a stale replica, if it does."""
-        try:
-            yield
-        except NotFound as error:
-            if not self.is_stale:
-                raise
-            raise NotFound(f"{error.message} (unconfirmed: this node's state may be stale)") from error
 
     async def prepare_read(self) -> None:
         """Wait for the entries that this node has received and not yet applied."""

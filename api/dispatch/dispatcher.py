@@ -99,8 +99,18 @@ class Dispatcher(Struct, frozen=True):
         elif not route.probe:
             await self.services.catch_up.prepare_read()
         while True:
-            with suppress(_AccessChanged), self.services.catch_up.mark_unconfirmed():
+            with suppress(_AccessChanged), self._mark_unconfirmed():
                 return await self._dispatch_once(request, caller, route, path, free=free)
+
+    @contextmanager
+    def _mark_unconfirmed(self) -> Iterator[None]:
+        """Add to the message of a NotFound that it comes from a stale replica, if it does."""
+        try:
+            yield
+        except NotFound as error:
+            if not self.services.catch_up.is_stale:
+                raise
+            raise NotFound(f"{error.message} (unconfirmed: this node's state may be stale)") from error
 
     async def _dispatch_once(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool
