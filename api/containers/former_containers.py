@@ -27,7 +27,7 @@ async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[lis
         found, problems = await ask_nodes(call.state, None, ask)
         tasks += [former.task for each in found.values() for former in each if former.task.id not in call.state.tasks]
         silent.update({problem.node_id: problem.message for problem in problems})
-    notices = [
+    notices: list[LogLine] = [
         Notice("stderr", call.now_s, f"[hivemind: the removed containers of {node_id} are missing: {why}]".encode())
         for node_id, why in silent.items()
     ]
