@@ -19,7 +19,7 @@ from api.formats import bounded_toml
 from api.formats.apply.wanted import ComposeContent
 from api.formats.compose.model import ComposeService
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion import spend
+from consensus.model.expansion import limit_document, spend
 from consensus.model.quantity import is_count
 
 TRUE = ("true", "t", "1", "")
@@ -176,9 +176,12 @@ def _read_file(
             raise ValueError(f"its configuration in {path} is not a part of the project")
         try:
             text = content.content
-            tree = (
-                bounded_toml.load(text) if path.endswith(".toml") else bounded_yaml.load(text, bounded_yaml.FastLoader)
-            )
+            with limit_document("aliases"):
+                tree = (
+                    bounded_toml.load(text)
+                    if path.endswith(".toml")
+                    else bounded_yaml.load(text, bounded_yaml.FastLoader)
+                )
             return _flatten(tree or {})
         except (ValueError, yaml.YAMLError, RecursionError) as error:
             raise ValueError(f"{path} cannot be read: {error}") from None
