@@ -88,9 +88,12 @@ def why_no_releases() -> str | None:
     return None if shutil.which("patchelf") else "engines of other Debian suites require patchelf"
 
 
-def unpack_package(suite: str, package: str) -> Path:
-    """Return a directory with a package of another Debian suite and its dependencies. Raises LabError."""
-    return _unpacked(suite, (package,))
+def unpack_package(suite: str, package: str, *companions: str) -> Path:
+    """Return a directory with packages of a Debian suite and their dependencies. Raises LabError.
+
+    It is cached by the name of `package`, so increase `_RECIPE` after changing its `companions`.
+    """
+    return _unpacked(suite, (package, *companions))
 
 
 @cache

@@ -26,7 +26,7 @@ from tests.support.images import image_archive, image_config
 from tests.support.program_images import libraries, program_layer
 
 USER_ID = 999
-EXTENSIONS = ("plpgsql", "amcheck", "pg_stat_statements", "pgcrypto")
+EXTENSIONS = ("plpgsql", "amcheck", "hstore", "pg_stat_statements", "pgcrypto")
 PROGRAMS = (
     *("postgres", "initdb", "pg_ctl", "pg_controldata", "pg_isready", "psql", "createdb", "vacuumdb", "pgbench"),
     *("pg_dump", "pg_dumpall", "pg_restore", "pg_basebackup", "pg_receivewal", "pg_waldump"),

@@ -24,7 +24,7 @@ from tests.support.history import HistoryMissing
 
 TIERS = {"quick": {"quick"}, "rest": {"rest"}, "full": {"quick", "rest"}, "soak": {"soak"}, "virtual": {"virtual"}}
 """The values of ``--tier`` → the tiers that run."""
-REAL_FOLDERS = ("clients", "conformance", "dashboard", "e2e", "faults", "integration", "lab", "sweep")
+REAL_FOLDERS = ("applications", "clients", "conformance", "dashboard", "e2e", "faults", "integration", "lab", "sweep")
 """The folders of `tests` whose tests start real daemons, hosts or browsers."""
 BASE_PROGRAMS = """
     awk base64 basename bash cat chmod chown cmp cp cut dash date dd df diff dirname du echo env expr false find flock

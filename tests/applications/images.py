@@ -1,0 +1,148 @@
+"""Builds the test bed's images from Debian, conda-forge and PyPI packages, and pushes them to a registry.
+
+They have the users, paths, ports and variables of the upstream images. The entrypoints are in `image_files`.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from tests.lab.engines import unpack_package
+from tests.support import gitea, postgres_images
+from tests.support.built_once import built_once
+from tests.support.docker_registry import DockerRegistry
+from tests.support.images import find_busybox, image_archive, image_config
+from tests.support.program_images import mariadb_archive, redis_archive
+
+RELEASE_LABEL = "testbed.release"
+_HERE = Path(__file__).parent
+_OCI = "application/vnd.oci.image"
+_PATH = "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin:/busybox"
+_UNUSED = ("usr/share/doc", "usr/share/locale", "usr/share/man", "usr/share/perl")
+
+
+def push(registry: DockerRegistry, image: str, release: int | None = None, **process: object) -> None:
+    """Push one of `IMAGES` to `library/`. Another `release` moves its tag; `process` overrides its configuration."""
+    with tarfile.open(fileobj=io.BytesIO(IMAGES[image]())) as archive:
+        files = {entry.name: file.read() for entry in archive if (file := archive.extractfile(entry))}
+    config = json.loads(files[json.loads(files["manifest.json"])[0]["Config"]])
+    config["config"] |= process
+    if release is not None:
+        config["config"]["Labels"] = {RELEASE_LABEL: str(release)}
+    registry.put_artifact(
+        f"library/{image}",
+        (f"{_OCI}.config.v1+json", json.dumps(config).encode()),
+        (f"{_OCI}.layer.v1.tar", files["layer.tar"]),
+    )
+
+
+@built_once
+def _build_miniflux() -> bytes:
+    return _assemble(
+        "miniflux", _select_program("miniflux"), Cmd=["miniflux"], User="65534", ExposedPorts={"8080/tcp": {}}
+    )
+
+
+@built_once
+def _build_ntfy() -> bytes:
+    return _assemble("ntfy", _select_program("ntfy"), Entrypoint=["ntfy"], ExposedPorts={"80/tcp": {}})
+
+
+@built_once
+def _build_gitea() -> bytes:
+    root = unpack_package("bookworm", "openssh-server", "git", "s6", "curl", "bash", "util-linux")
+    return _assemble(
+        "gitea",
+        {".": root, "usr/local/bin/gitea": Path(os.environ[gitea.VARIABLE]).resolve()},
+        Entrypoint=["docker-entrypoint.sh"],
+        Cmd=["s6-svscan", "/etc/s6"],
+        Env=[_PATH, "USER=git", "GITEA_CUSTOM=/data/gitea", "GITEA_WORK_DIR=/data/gitea"],
+        ExposedPorts={"22/tcp": {}, "3000/tcp": {}},
+        Volumes={"/data": {}},
+    )
+
+
+@built_once
+def _build_wordpress() -> bytes:
+    server = ("apache2", "libapache2-mod-php", "php-curl", "php-xml", "php-mysql", "curl")
+    return _assemble(
+        "wordpress",
+        {".": unpack_package("bookworm", "wordpress", "wordpress-theme-twentytwentythree", *server)},
+        Entrypoint=["docker-entrypoint.sh"],
+        Cmd=["apache2", "-DFOREGROUND"],
+        ExposedPorts={"80/tcp": {}},
+        StopSignal="SIGWINCH",
+        Volumes={"/var/www/html": {}},
+        WorkingDir="/var/www/html",
+    )
+
+
+@built_once
+def _build_python() -> bytes:
+    """The hosts do not reach PyPI, so pip finds the guestbook's requirements in the image."""
+    with tempfile.TemporaryDirectory() as wheels:
+        download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
+        subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/guestbook/requirements.txt"], check=True)
+        return _assemble(
+            "python",
+            {".": unpack_package("bookworm", "python3-pip"), "wheels": Path(wheels)},
+            Cmd=["python3"],
+            Env=[_PATH, "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels", "PIP_BREAK_SYSTEM_PACKAGES=1"],
+        )
+
+
+def _select_program(name: str) -> dict[str, Path]:
+    """Return one program with its libraries, by path in the image. All its packages are five times as large."""
+    root = unpack_package("trixie", "miniflux", "ntfy")
+    libraries = ("lib*", "usr/lib*/**/ld-linux*", "usr/lib/*/lib[cm].so.*", "usr/lib/*/libsqlite3.so.*")
+    patterns = (f"usr/bin/{name}", *libraries)
+    return {str(path.relative_to(root)): path for pattern in patterns for path in root.glob(pattern)}
+
+
+def _assemble(name: str, sources: Mapping[str, Path], **process: object) -> bytes:
+    """Return an image with `sources`, its folder of `image_files`, and busybox for the tools that these lack."""
+    folder = _HERE / "image_files" / name
+    own = {str(file.relative_to(folder)): file for file in folder.rglob("*") if file.is_file()}
+    applets = subprocess.check_output([find_busybox(), "--list"], text=True).split()
+    links = {f"busybox/{applet}" for applet in applets if applet != "busybox"} | {"bin/sh", "usr/bin/env"}
+    # Docker refuses a layer that has a path twice.
+    omitted = {f"./{path}" for path in (*_UNUSED, *own, *links, "tmp")}
+
+    def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+        entry.uid = entry.gid = 0
+        entry.mode |= 0o555 if entry.mode & 0o100 else 0o444
+        return None if entry.name in omitted else entry
+
+    layer = io.BytesIO()
+    with tarfile.open(fileobj=layer, mode="w", format=tarfile.GNU_FORMAT) as tar:
+        for path, source in {**sources, **own, "busybox/busybox": find_busybox()}.items():
+            tar.add(source, path, filter=normalize)
+        for path in sorted(links):
+            link = tarfile.TarInfo(path)
+            link.type, link.linkname = tarfile.SYMTYPE, "/busybox/busybox"
+            tar.addfile(link)
+        scratch = tarfile.TarInfo("tmp")
+        scratch.type, scratch.mode = tarfile.DIRTYPE, 0o1777
+        tar.addfile(scratch)
+    return image_archive(name, layer.getvalue(), image_config(layer.getvalue(), {"Env": [_PATH], **process}))
+
+
+IMAGES: Mapping[str, Callable[[], bytes]] = {
+    "gitea:latest": _build_gitea,
+    "mariadb:10": mariadb_archive,
+    "miniflux:latest": _build_miniflux,
+    "ntfy:latest": _build_ntfy,
+    "postgres:18": lambda: postgres_images.make_archive(18),
+    "python:3.11": _build_python,
+    "redis:7": redis_archive,
+    "wordpress:latest": _build_wordpress,
+}
+"""By name, the function that returns the image's `docker load` archive."""
