@@ -5,6 +5,7 @@ Sources: Kubernetes, "Configure Liveness, Readiness and Startup Probes", and "Co
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Iterable
 from typing import Literal
@@ -67,6 +68,14 @@ def adopt_verdict(status: TaskStatus) -> Verdict:
     """Return the verdict of the checks in the status of a running task, whose message can be about something else."""
     finding = status.find(FindingKind.PENDING_CHECK)
     return Verdict(status.health) if finding is None else Verdict(status.health, status.message, (finding,))
+
+
+def _shorten(message: str) -> str:
+    """Keep only the last line of a command's output, because tables and progress lines show the verdict.
+
+    curl, for example, prints a progress meter before its error. The history has the whole output.
+    """
+    return _EARLIER_LINES.sub(r"\1", message)
 
 
 class Checkup:
@@ -149,7 +158,7 @@ class Checkup:
             self._awaits_startup, self._has_waited = False, True
         self._startup_failed = self._awaits_startup and self._is_late(now_s)
         message = f"{name}: {problem}" if problem and self._is_named else problem
-        self._messages[name] = message
+        self._messages[name] = _shorten(message)
         health, culprit = self._combined()
         verdict = self.verdict
         if health is not verdict.health or culprit != self._culprit or (culprit == name and self._is_told(name)):
@@ -227,6 +236,7 @@ class Checkup:
 READY_WITHIN_S = 600.0
 """A container that is not ready after this time is unready, which raises an alert. Kubernetes gives new replicas as
 much time (`progressDeadlineSeconds`)."""
+_EARLIER_LINES = re.compile(r"(exit code -?\d+: ).*[\r\n]\s*", re.DOTALL)
 _TOLD_FROM = 2
 """Many servers refuse the first probe, because they are not listening yet."""
 

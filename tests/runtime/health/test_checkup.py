@@ -50,6 +50,14 @@ def test_one_check_decides_about_requests_and_restarts() -> None:
     assert [verdict.message for verdict in verdicts] == ["", "a", "a", "c", "c", ""]
 
 
+@pytest.mark.parametrize("separator", ["\n", "\r", "\r\n", "\n\n  "])
+def test_a_verdict_has_the_last_line_of_the_output_and_the_history_has_all(separator: str) -> None:
+    checkup = _checkup(health=PLAN)
+    problem = separator.join(["exit code 7: % Total", "0 --:--:--", "curl: (7) Failed to connect"])
+    assert _give(checkup, "health_check", "", problem)[1].message == "exit code 7: curl: (7) Failed to connect"
+    assert checkup.report().history[0].message == problem
+
+
 def test_the_newest_results_are_kept() -> None:
     checkup = _checkup(health=PLAN)
     assert checkup.report().last_check_s is None
