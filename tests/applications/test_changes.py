@@ -51,7 +51,7 @@ def test_gitea_survives_a_failed_upgrade_and_is_installed_twice(platform):
     images.push(platform.registry, "gitea:latest", 2, Cmd=["sh", "-c", crash])
     platform.run("catalog", "upgrade", "gitea", status=1)
     git.wait_until_served()
-    assert platform.cluster.cli_json(1, "volume", "snapshot", "ls", "gitea/files")
+    assert platform.cluster.cli_json(1, "volume", "snapshots", "gitea/files")
 
     file = export(platform, "gitea")
     project = yaml.safe_load(file.read_text())
