@@ -8,6 +8,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.findings import MOST_RESTARTS
 from consensus.model.namespace import short
+from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp
 from consensus.store.indexes import list_awaited_completions
@@ -74,7 +75,22 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
         return []
     if any(task.revision == revision and state.serves(task) for task in state.list_app_tasks(name)):
         return []
-    return [awaited for dependency in spec.depends_on if (awaited := _measure(state, dependency)) is not None]
+    # A lost replica of a running app does not wait for updates: that would prolong an outage.
+    awaits_updates = app is not None and (revision != app.revision or must_complete(state, app))
+    measured = (_measure(state, dependency, awaits_updates=awaits_updates) for dependency in spec.depends_on)
+    return [awaited for awaited in measured if awaited is not None]
+
+
+def list_dependency_replicas(state: State, app: App) -> list[Task]:
+    """Return the replicas of the apps that the app's next revision depends on, directly or through other apps."""
+    found, unvisited = dict[str, App](), [app]
+    while unvisited:
+        dependent = unvisited.pop()
+        for dependency in _get_spec(state, dependent, _get_coming_revision(state, dependent)).depends_on:
+            if dependency.app not in found and dependency.app in state.apps:
+                found[dependency.app] = state.apps[dependency.app]
+                unvisited.append(found[dependency.app])
+    return [task for each in found.values() for task in _list_replicas(state, each)]
 
 
 def find_failed_dependency(state: State, name: str, revision: int) -> Task | None:
@@ -106,7 +122,7 @@ def describe_failed_dependency(task: Task) -> str:
     return f"{short(task.app)}, which it depends on, {verb}: {task.message or task.status.state.word}"
 
 
-def _measure(state: State, dependency: Dependency) -> AwaitedApp | None:
+def _measure(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
     """Return the dependency with its progress; None if it is up."""
     app = state.apps.get(dependency.app)
     if app is None:
@@ -116,6 +132,10 @@ def _measure(state: State, dependency: Dependency) -> AwaitedApp | None:
         # The run of the last migration says nothing about the next one.
         revision = _get_coming_revision(state, app)
         tasks = [task for task in tasks if task.revision == revision and task.generation == app.generation]
+    elif awaits_updates and (update := _find_automatic_replacement(state, app)) is not None:
+        # The old replicas are about to stop, and many programs exit if their database is down when they start.
+        tasks = [task for task in tasks if task.revision == update.new_revision]
+        needed = min(needed, 1)
     if not app.spec.replicas and (deployment := _find_forward_deployment(state, app)) is not None:
         needed = min(1, deployment.replicas)
     ready = sum(_meets(state, task, dependency.condition) for task in tasks)
@@ -138,6 +158,14 @@ def _list_replicas(state: State, app: App) -> list[Task]:
 def _find_forward_deployment(state: State, app: App) -> Deployment | None:
     deployment = state.find_deployment(app)
     return None if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK else deployment
+
+
+def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
+    """Return the app's deployment if it replaces the replicas without a trial or an approval, which may take days."""
+    deployment = state.find_deployment(app)
+    if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS or deployment.promoted:
+        return None
+    return deployment if isinstance(deployment.strategy, RollingUpdate | Simple) and not deployment.in_place else None
 
 
 def _get_coming_revision(state: State, app: App) -> int:

@@ -9,7 +9,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
-from consensus.queries.endings import has_ended, must_complete
+from consensus.queries.endings import has_ended, list_dependency_replicas, must_complete
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
@@ -104,13 +104,19 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     wanted = _count_new_wanted(app, deployment)
     down = sum(not task.serving for task in failing)
     counted += down if tolerates(deployment) else min(down, _may_fail(deployment, wanted))
+    # New replicas wait for the updates of their dependencies, so the progress of those counts too.
+    awaited = list_dependency_replicas(state, app) if deployment.new_revisions and counted < wanted else []
+    begun_s = deployment.started_at_s or 0.0
+    awaited_since = [
+        find_serving_since_s(task, wall_s) for task in awaited if task.created_at_s >= begun_s - CLOCK_SKEW_S
+    ]
     return Progress(
         wanted=wanted,
         counted=counted,
         failing=max(0, len(failing) - deployment.forgiven),
         unplaced=next((task for task in tasks if task.node_id is None and task.placement_message), None),
         counts_next_at_s=min((at_s for at_s in count_at_s if at_s > wall_s), default=float("inf")),
-        moved_at_s=max([deployment.step_at_s, *since, *(task.created_at_s for task in tasks)]),
+        moved_at_s=max([deployment.step_at_s, *since, *awaited_since, *(task.created_at_s for task in tasks)]),
         steady_at_s=max(
             [*([] if deployment.promoted or step_is_ahead else [deployment.step_at_s]), *since], default=0.0
         ),

@@ -6,14 +6,14 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.dependency import Dependency
-from consensus.model.deployment import Change
+from consensus.model.deployment import Change, Move
 from consensus.model.job import JobSpec
 from consensus.model.node import Taint
-from consensus.model.strategy import RollingUpdate
+from consensus.model.strategy import Canary, RollingUpdate, Simple
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from consensus.queries.drain import measure_drain_progress
-from hivemind.orchestrator import replicas, rolling
+from hivemind.orchestrator import replicas, rolling, rollout
 from hivemind.orchestrator.limits import limits_of
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
@@ -71,6 +71,64 @@ def test_only_the_start_waits_for_dependencies() -> None:
     feed.accepted(c.ScaleApp("web", 3))
     place_all(feed)
     assert all(task.node_id for task in feed.tasks("web"))
+
+
+def _start_stack(condition="healthy") -> Feed:
+    feed = cluster(2)
+    feed.accepted(
+        c.DeployApp(spec("db", 1)), c.DeployApp(spec("web", 1, depends_on=[Dependency(app="db", condition=condition)]))
+    )
+    serve_all(feed)
+    serve_all(feed)
+    return feed
+
+
+def _update(feed: Feed, **strategies) -> None:
+    for name, strategy in strategies.items():
+        feed.accepted(c.CreateDeployment(name, Change(image="new"), strategy, execute=True))
+    feed.accepted(*rolling.plan(feed.state, strategies))
+    place_all(feed)
+
+
+def _find_new(feed: Feed, app: str):
+    (task,) = [task for task in feed.tasks(app) if task.revision != feed.state.apps[app].revision]
+    return task
+
+
+@pytest.mark.parametrize("condition", ["healthy", "started"])
+@pytest.mark.parametrize("strategy", [RollingUpdate(), RollingUpdate(max_surge=0, max_unavailable=1), Simple()])
+def test_an_update_does_not_start_against_a_dependency_that_is_being_replaced(condition, strategy) -> None:
+    feed = _start_stack(condition)
+    _update(feed, db=strategy, web=RollingUpdate())
+    assert _find_new(feed, "web").placement_message == f"waits for app db (0 of 1 {condition})"
+    assert any(task.serving for task in feed.tasks("web"))
+
+
+def test_an_update_gets_its_whole_deadline_after_that_of_its_dependency() -> None:
+    feed = _start_stack()
+    _update(feed, db=RollingUpdate(), web=RollingUpdate())
+    db = _find_new(feed, "db")
+    started_s = db.created_at_s + 500
+    feed(c.ReportTasks(db.node_id, [c.TaskReport(db.id, running())]), time_s=started_s)
+    place_all(feed)
+    assert _find_new(feed, "web").node_id
+    fails = [any(each.move is Move.FAIL for each in rollout.plan(feed.state, started_s + s)) for s in (500, 700)]
+    assert fails == [False, True]
+
+
+def test_an_update_does_not_wait_for_a_canary() -> None:
+    feed = _start_stack()
+    _update(feed, db=Canary(), web=RollingUpdate())
+    assert _find_new(feed, "web").node_id
+
+
+def test_a_lost_replica_does_not_wait_for_the_update_of_a_dependency() -> None:
+    feed = _start_stack()
+    _update(feed, db=RollingUpdate())
+    feed.accepted(c.RemoveTasks([feed.tasks("web")[0].id]))
+    feed.accepted(*replicas.plan(feed.state, ["web"]))
+    place_all(feed)
+    assert [bool(task.node_id) for task in feed.tasks("web") if task.wanted] == [True]
 
 
 def test_circular_dependencies_are_refused() -> None:
