@@ -15,7 +15,7 @@ from api.formats.apply.decrypted import DecryptedValue, DecryptedValues
 from api.formats.apply.deploying import DeployedObject
 from api.formats.apply.wanted import OWNER
 from api.formats.compose.stack_variables import list_secret_variables
-from api.formats.helm import hiding
+from api.formats.helm import hiding, masking
 from api.formats.helm.changes import Change, Options
 from api.formats.helm.charts.model import RenderedChart, overlay_values
 from api.formats.helm.hooks import Hook, is_hook, list_hooks
@@ -268,9 +268,9 @@ async def get_release(call: Call) -> Response:
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
-        values=hiding.hide_everywhere(hiding.hide_in_values(revision.values, secrets), variables, whole=True),
+        values=masking.hide_everywhere(hiding.hide_in_values(revision.values, secrets), variables, whole=True),
         notes=_hide_in_notes(call, namespace, revision),
-        objects=[hiding.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in revision.objects],
+        objects=[masking.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in revision.objects],
         revisions=secret.versions,
         description=revision.description or revision.reason,
         message=progress.message if is_over else "",
@@ -490,7 +490,7 @@ def _list_secret_values(call: Call, namespace: str, revision: Revision) -> set[s
 
 def _hide_in_notes(call: Call, namespace: str, revision: Revision) -> str:
     variables = _list_secret_values(call, namespace, revision)
-    return hiding.hide_in_text(revision.notes, hiding.find_secret_values(revision.objects) | variables)
+    return masking.hide_in_text(revision.notes, hiding.find_secret_values(revision.objects) | variables)
 
 
 def _make_response(call: Call, change: Change, message: str, *, status: int = 200) -> Response:

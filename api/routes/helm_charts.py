@@ -10,7 +10,7 @@ from msgspec import Struct, field
 
 from api.dispatch.call import Call
 from api.formats.compose.stack_variables import list_secret_variables
-from api.formats.helm import hiding
+from api.formats.helm import hiding, masking
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts
 from api.formats.helm.releases import SEE_VALUES, find_deployed_number, find_release_secret, load_revision
@@ -156,9 +156,9 @@ async def template(call: Call) -> Response:
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,
-        objects=[hiding.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in made.objects],
+        objects=[masking.hide_everywhere(hiding.hide_in_object(each, secrets), variables) for each in made.objects],
         sources=made.sources,
-        notes=hiding.hide_in_text(made.notes, secrets | variables),
+        notes=masking.hide_in_text(made.notes, secrets | variables),
     )
     return Response(answer)
 

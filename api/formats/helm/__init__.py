@@ -4,6 +4,7 @@ charts/          fetches charts and renders them to Kubernetes objects, as ``hel
 changes.py       carries out a change of a release: the hooks before it, its objects, and the hooks after it
 decrypted.py     the objects of a release that decrypted values turn into secrets
 hiding.py        hides the values of a release's Secrets in answers
+masking.py       masks known secrets in texts and documents
 hooks.py         the hooks of a chart, and the order in which they run
 keeping.py       objects that outlive a release
 releases.py      releases and their revisions, each release stored as a secret

@@ -5,19 +5,16 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-import re
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
+from api.formats.helm.masking import SHORTEST_PART
 from api.formats.kubernetes.manifests import Document
 from api.http.errors import InvalidRequest
 from consensus.model.container import HIDDEN
-from consensus.model.secret_references import SHORTEST, SHORTEST_NUMBER
 
 _FIELDS = ("data", "stringData")
-_SHORTEST_PART = 8
-"""A shorter text may be part of another one by chance."""
 
 
 def _list_values(document: Document) -> Iterator[tuple[str, str, str]]:
@@ -59,31 +56,6 @@ def hide_in_object(document: Document, secrets: Collection[str]) -> dict[str, An
     return shown
 
 
-def hide_in_text(text: str, secrets: Collection[str]) -> str:
-    """Return `text` without `secrets`, also in base64. A short one is hidden only where it stands as a word."""
-    spellings = {form for each in secrets for form in (each, base64.b64encode(each.encode()).decode())}
-    patterns = [
-        re.escape(each) if len(each) >= _SHORTEST_PART else rf"(?<![\w.-]){re.escape(each)}(?![\w-])"
-        for each in sorted(spellings, key=len, reverse=True)
-        if len(each) >= SHORTEST
-    ]
-    return re.sub("|".join(patterns), HIDDEN, text) if patterns else text
-
-
-def hide_everywhere(value: Any, secrets: Collection[str], *, whole: bool = False) -> Any:
-    """Return a document without `secrets` in its texts. `whole` replaces all of such a text, for `restore_hidden`."""
-    if isinstance(value, dict):
-        return {key: hide_everywhere(item, secrets, whole=whole) for key, item in value.items()}
-    if isinstance(value, list):
-        return [hide_everywhere(item, secrets, whole=whole) for item in value]
-    if type(value) in (int, float) and str(value) in secrets and len(str(value)) >= SHORTEST_NUMBER:
-        return HIDDEN
-    if not (secrets and isinstance(value, str)):
-        return value
-    hidden = hide_in_text(value, secrets)
-    return HIDDEN if whole and hidden != value else hidden
-
-
 def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
     """Return `values` with `HIDDEN` for each text that is one of `secrets`, or a part of one, as a password is of a
     URL."""
@@ -93,7 +65,7 @@ def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
         return [hide_in_values(item, secrets) for item in values]
     if not isinstance(values, str):
         return values
-    is_part = len(values) >= _SHORTEST_PART and any(values in secret for secret in secrets)
+    is_part = len(values) >= SHORTEST_PART and any(values in secret for secret in secrets)
     return HIDDEN if is_part or values in secrets else values
 
 

@@ -365,7 +365,7 @@ def _format_events(document: dict[str, Any]) -> str:
 @pass_session
 def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show how an upgrade of release NAME to CHART would change its objects. Values of secrets are hidden."""
-    from api.formats.helm.hiding import hide_everywhere
+    from api.formats.helm.masking import hide_everywhere
 
     keyring = Keyring.from_environment()
     releases = fetch_release(session, name), _render_template(session, name, chart, options, keyring)
