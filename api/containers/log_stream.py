@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from operator import attrgetter
@@ -18,6 +17,7 @@ from api.deps import ClusterView
 from api.http.closing import Closing
 from api.http.liveness import compute_next_check_s, is_cut_off
 from api.http.responses import encode
+from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from runtime.container_access import LogLine
 
@@ -186,7 +186,7 @@ class LogBody:
     def _encode_notice(self) -> bytes:
         if self._form is EVENTS:
             return b": %b\n\n" % _NO_LEADER
-        return self._form.render([Notice("stderr", time.time(), _NO_LEADER)])
+        return self._form.render([Notice("stderr", clock.now_s(), _NO_LEADER)])
 
     def _encode_progress(self) -> bytes:
         if self._cursor is None:
