@@ -100,6 +100,13 @@ PLANTED: list[tuple[str, Any]] = [
     ("POST /deployments", {"app_name": "it", "environment": {"OTHER": VARIABLE}}),
     ("POST /jobs", {"name": "job", "image": "x", "env": ENV, "init_containers": [SIDE]}),
     ("PUT /stacks/stack", STACK),
+    (
+        "PUT /stacks/encrypted",
+        {
+            "compose": {"services": {"cache": {"image": "x", "command": ["serve", SECRET]}}},
+            "decrypted": [{"name": "PASSWORD", "value": SECRET}],
+        },
+    ),
     ("POST /manifests", {"objects": [MANIFEST]}),
     ("POST /manifests/delete", {"objects": [{**MANIFEST, "metadata": {"name": "gone"}}]}),
     ("POST /cicd/pipelines", PIPELINE),

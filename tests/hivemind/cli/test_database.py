@@ -132,6 +132,6 @@ def test_an_update_changes_the_fields(monkeypatch: pytest.MonkeyPatch, flags: st
         return {"name": "db", "image": "pg:17", "database": "postgres", "without_copy": "wait"}
 
     monkeypatch.setattr(Client, "app_spec", read_spec)
-    monkeypatch.setattr(update, "roll_out", lambda session, body, *_: bodies.append(body))
+    monkeypatch.setattr(update, "roll_out", lambda session, body, *_, pulls: bodies.append(body))
     done = run(f"app update db {flags}")
     assert bodies == [{"name": "db", "image": "pg:17", **fields}], done.output
