@@ -12,6 +12,7 @@ from tests.support.cluster import Cluster
 from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.sops import FILES as SOPS_FILES
+from tests.support.sops import encrypt
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.docker
@@ -249,6 +250,20 @@ def test_files_of_sops_are_decrypted_and_missing_files_do_not_pass_in_silence(si
     manifest = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {a: b}}"
     run = site.push("vault", {"vault/compose.yaml": None, "vault/map.yaml": manifest})
     assert (run["status"], "--type" in run["message"], site.list_apps("vault")) == ("failed", True, ["web"]), run
+
+
+@pytest.mark.sops
+def test_a_decrypted_value_reaches_the_container_but_not_the_spec(site, tmp_path):
+    key, password = (SOPS_FILES / "key.txt").read_text(), "marked-value-4711"
+    site.ask("POST", "/security/secrets/create", {"name": "age", "namespace": "cache", "value": key})
+    site.follow("cache", secret_variables={"SOPS_AGE_KEY": "age"})
+    web = {"image": BUSYBOX_IMAGE, "command": ["sh", "-c", _SLEEP, "${CACHE_PASSWORD}"]}
+    sealed = encrypt(tmp_path / ".env", f"CACHE_PASSWORD={password}\n".encode()).read_text()
+    run = site.deploy("cache", {"cache/compose.yaml": json.dumps({"services": {"web": web}}), "cache/.env": sealed})
+    assert password not in str(
+        [run, site.get_app("cache", "web"), site.ask("GET", "/apps/web/history?namespace=cache")]
+    )
+    assert password in site.cluster.cli(1, "exec", "cache/web", "--", "cat", "/proc/1/cmdline").stdout
 
 
 def test_a_late_webhook_of_its_own_commit_does_not_end_a_run_but_a_newer_commit_does(site):
