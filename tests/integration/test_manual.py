@@ -51,6 +51,7 @@ GIVEN = {
         echo 'services: {web: {image: hivemind/whoami, x-hivemind: {routes: ["http://shop.example.com=80"]}}}' > s.yml
         hivemind stack deploy -f s.yml shop
     """,
+    "users": "echo 'services: {web: {image: hivemind/whoami}}' > panel.yml; hivemind stack deploy -f panel.yml panel",
     "volume-backups": """
         echo secret > key.txt
         hivemind run --name db -n shop -v data:/data hivemind/whoami
