@@ -6,17 +6,17 @@ from collections.abc import Sequence
 
 from consensus.log.features import OWNERS
 from consensus.model.cluster_image import tagged
-from consensus.model.image_pin import images_of
 from consensus.model.namespace import in_command, short, word
 from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.user import ApiKey, trace_lineage
-from consensus.queries.delegates import Delegate, find_acting_pipeline, find_delegate, has_power, list_workloads
+from consensus.queries.delegates import Delegate, find_acting_pipeline, find_delegate, has_power
 from consensus.queries.destinations import map_destinations
 from consensus.queries.provider_users import explain_lapse
 from consensus.rights import grants
 from consensus.rights.access import CHANGE_NODES, Need
 from consensus.rights.grants import Grant
+from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -190,7 +190,8 @@ def explain_guarded_image(state: State, namespace: str, image: str) -> str:
         is_taken = pipeline.spec.stack_config is not None or tagged(image) in map(tagged, pipeline.spec.images)
         if is_taken and is_guarded(state, pipeline):
             return f"pipeline {short(pipeline.name)!r} has power over nodes, and may run the image {tagged(image)}"
-    for spec in list_workloads(state, namespace):
-        if tagged(image) in map(tagged, images_of(spec)) and has_power(state, spec):
-            return f"{short(spec.name)!r} has power over its node, and runs the image {tagged(image)}"
+    for table, lookup in lookups.BY_IMAGE.items():
+        for key in state.find(lookup, (namespace, tagged(image))):
+            if has_power(state, getattr(state, table)[key].spec):
+                return f"{short(key)!r} has power over its node, and runs the image {tagged(image)}"
     return ""

@@ -13,7 +13,9 @@ from typing import Any, Generic, TypeVar
 
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.cluster_image import tagged
 from consensus.model.http_route import AUTO, wildcard_of
+from consensus.model.image_pin import images_of
 from consensus.model.namespace import short, split
 from consensus.model.versions import HELM_KIND, Versioned, find_object_key
 from consensus.model.workload import WorkloadSpec
@@ -127,6 +129,8 @@ BY_NETWORK = _declare_all(
     _SPECS[:2], "network", lambda spec: (term for name in spec.networks for term in (name, (name, spec.namespace)))
 )
 """By table: by the name of each network, and by the name with the namespace."""
+BY_IMAGE = _declare_all(_SPECS[:2], "image", lambda spec: {(spec.namespace, tagged(each)) for each in images_of(spec)})
+"""By table: by the namespace with the tagged name of each image."""
 BY_PRIORITY_CLASS = _declare_all(_SPECS[:2], "priority class", lambda spec: filter(None, (spec.priority_class,)))
 DATABASES_BY_VOLUME: Lookup[str] = _declare(
     "databases", "volume", lambda _, row: () if row.data is None else (row.data.volume,)
