@@ -138,6 +138,9 @@ def test_the_manual_is_followed(visitor: Visitor, tmp_path: Path) -> None:
         Reader(site.cluster, home, {"https://s3.example.com": store}, own_servers=[store]).follow(*pages(["catalog"]))
         schedules = site.call("GET", "/backup-schedules")["backup_schedules"]
         assert len(schedules) == 2
+        # A managed database starts its first backup automatically, and refuses a second one meanwhile.
+        path = "/backup-schedules/umami-data?namespace=umami"
+        wait_until(lambda: site.call("GET", path)["status"] == "succeeded", WAIT_S, "the first backup", poll_s=0.5)
         for each in schedules:
             visitor.run("volume", "backup-schedule", "run", f"umami/{each['name']}")
     assert "rows: exported" in visitor.fetch("stats.example.com", "exported")
