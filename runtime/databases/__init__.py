@@ -12,6 +12,7 @@ session       a `psql` in the server's container
 server        what is asked of the server and changed there; `settings` is pure, and has the text of its files
 positions     pure: places in the WAL, and the names of its files
 confirmation  keeps a mirror confirming the commits, and the cluster's record of that true
+archiving     runs an archiver for each backup schedule, and raises their alerts
 archiver      sends the WAL to the target of a backup schedule
 archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore
 restore       makes a volume with the data of a given time; `upgrade` makes one for another major version

@@ -83,7 +83,7 @@ class NodeDatabases:
         return {app: self._watches[app][1].status for app in apps if app in self._watches}
 
     def _find_archivers(self, app: str) -> dict[str, Archiver]:
-        return self._watches[app][1].archivers if app in self._watches else {}
+        return self._watches[app][1].archiving.archivers if app in self._watches else {}
 
     async def find_witness(self, spec: BackupSpec) -> _Witness | None:
         """Return what makes the schedule's next backup a base backup; None if no running server archives to it."""

@@ -1,9 +1,8 @@
-"""The work for one running server: the report of its data, its confirmation, its archivers, and their alerts."""
+"""The work for one running server: the report of its data, its confirmation with its alert, and its archivers."""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from functools import partial
 
 import structlog
@@ -12,44 +11,37 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.commands import ForgetDatabase, RenewCopy, ReportDatabase, TriggerBackup
+from consensus.commands import ForgetDatabase, ReportDatabase
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import BackupSchedule
 from consensus.model.database import DataFacts, WalStream
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_confirmer, list_archiving_schedules
-from consensus.queries.owners import explain_stop
-from consensus.queries.volume_groups import count_copies, is_in_pool
+from consensus.queries.databases import find_confirmer
+from consensus.queries.volume_groups import count_copies
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.databases import archiver
-from runtime.databases.archive import WalArchive
-from runtime.databases.archiver import Archiver, ArchiverDeps
-from runtime.databases.catalog import BaseFacts
+from runtime.databases.archiving import Archiving
 from runtime.databases.confirmation import Confirmation, ConfirmationDeps, RoundLink
 from runtime.databases.server import Facts, Server, explain_unsupported, read_facts
-from runtime.databases.services import RECEIVE, TRIM, ArchiveStatus, ReceiveRequest, ServerStatus, TrimRequest
+from runtime.databases.services import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
 from runtime.databases.session import QueryFailed, SessionLost, describe_first, open_session
 from runtime.databases.versions import locate_in_volume
 from runtime.engine.base import Engine
 from runtime.peers.nodes import Nodes
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.results import VolumeBusy, VolumeError
+from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
 UNCONFIRMED_S = 15.0
 """How long commits may be unconfirmed before the alert. A move or a restart takes less."""
 LATE_S = 120.0
-"""How long a target may fail before the alert."""
-_AGAIN_S = 300.0
-_NO_POOL = "base backups need snapshots, and its volume is not in the storage pool"
+"""How long the node may have no session with the server before the alert."""
 
 
 class WatchDeps(Struct, frozen=True, kw_only=True):
@@ -69,14 +61,9 @@ class _Unfit(Exception):
 
 
 class ServerWatch:
-    """Lasts as long as one run of the container `engine_id`.
-
-    Attributes:
-        archivers: by the key of their schedule.
-    """
+    """Lasts as long as one run of the container `engine_id`."""
 
     def __init__(self, task: Task, spec: AppSpec, engine_id: str, deps: WatchDeps) -> None:
-        self.archivers: dict[str, Archiver] = {}
         self.task_id = task.id
         self._task = task
         self._app = task.app
@@ -86,39 +73,27 @@ class ServerWatch:
         self._confirmation: Confirmation | None = None
         self._problem = "the server is starting"
         self._confirmed_s = trio.current_time()
-        self._failing_s: dict[str, float] = {}
-        self._ordered_s: dict[str, float] = {}
-        self._purposes: dict[str, Hashable] = {}
-        """By schedule: when a base backup was ordered, and for which target and data."""
+        self.archiving = Archiving(
+            task.app,
+            spec,
+            node_id=deps.nodes.node_id,
+            fsm=deps.fsm,
+            proposer=deps.proposer,
+            backups=deps.backups,
+            get_problem=lambda: self._problem,
+        )
 
     @property
     def status(self) -> ServerStatus:
         own = ServerStatus(problem=self._problem) if self._confirmation is None else self._confirmation.status
-        return replace(own, archives={name: self._describe_archive(name) for name in self._map_schedules()})
-
-    def _map_schedules(self) -> dict[str, BackupSchedule]:
-        state = self._deps.fsm.state
-        data = state.databases[self._app].data if self._app in state.databases else None
-        return {} if data is None else {each.name: each for each in list_archiving_schedules(state, data)}
-
-    def _explain_idle(self, schedule: BackupSchedule) -> str:
-        """Return why no WAL goes to the target of a schedule; "" if it does."""
-        state = self._deps.fsm.state
-        if schedule.spec.suspended:
-            return "the schedule is suspended"
-        stop = explain_stop(state, "backup-schedule", schedule.name, clock.now_s())
-        return stop or ("" if is_in_pool(state, schedule.spec.volume) else _NO_POOL)
-
-    def _describe_archive(self, name: str) -> ArchiveStatus:
-        if name in self.archivers:
-            return self.archivers[name].status
-        return ArchiveStatus(problem=self._explain_idle(self._map_schedules()[name]) or self._problem)
+        return replace(own, archives=self.archiving.status)
 
     async def run(self) -> None:
         """Run until cancelled, or until an app that is no longer a database has been released."""
         async with trio.open_nursery() as nursery:
             if self._spec.database is not None:
                 nursery.start_soon(self._keep_alerts)
+                nursery.start_soon(self.archiving.keep_alerts)
             pauses = Backoff(first_s=0.25, last_s=15.0)
             while True:
                 began_s = trio.current_time()
@@ -130,7 +105,7 @@ class ServerWatch:
                     if self._spec.database is None:
                         return
                 finally:
-                    self._confirmation, self.archivers = None, {}
+                    self._confirmation = None
                 if trio.current_time() - began_s > 15.0:
                     pauses.reset()
                 await trio.sleep(pauses.next_s())
@@ -156,7 +131,7 @@ class ServerWatch:
             self._problem, self._confirmation = "", Confirmation(self._app, server, self._make_deps(facts))
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._confirmation.run)
-                await self._keep_archivers(server, data, nursery)
+                await self.archiving.keep_archivers(server, data, partial(self._describe_data, facts))
                 nursery.cancel_scope.cancel()
 
     async def _release(self, server: Server) -> None:
@@ -220,70 +195,7 @@ class ServerWatch:
             is_unfenced=deps.is_unfenced,
         )
 
-    # -- archives
-
-    def _select_archived(self) -> dict[str, Hashable]:
-        """Return the schedules that get the WAL, each with the settings that its archiver depends on."""
-        schedules = (each for each in self._map_schedules().values() if not self._explain_idle(each))
-        return {each.name: (each.created_at_s, each.spec.target, each.spec.passphrase_sealed) for each in schedules}
-
-    async def _keep_archivers(self, server: Server, data: DataFacts, nursery: trio.Nursery) -> None:
-        """Start the archivers, and return when other ones are needed. They share the session, so they end with it."""
-        wanted, schedules = self._select_archived(), self._map_schedules()
-        await server.drop_slots(archiver.SLOTS, kept=[archiver.name_slot(name) for name in wanted])
-        for name in wanted.keys() & schedules.keys():
-            if self._purposes.get(name) != (wanted[name], data.line):
-                self._purposes[name] = wanted[name], data.line
-                self._ordered_s.pop(name, None)
-            self.archivers[name] = Archiver(name, server, self._make_archiver_deps(schedules[name], server.facts, data))
-            nursery.start_soon(self.archivers[name].run)
-        while wanted == self._select_archived() and data == self._describe_data(server.facts):  # noqa: ASYNC110
-            await trio.sleep(1.0)
-
-    def _make_archiver_deps(self, schedule: BackupSchedule, facts: Facts, data: DataFacts) -> ArchiverDeps:
-        size_bytes = self._deps.fsm.state.volumes[data.volume].size_bytes
-        return ArchiverDeps(
-            line=data.line,
-            base_facts=BaseFacts(
-                major=data.major,
-                image=self._spec.image,
-                directory=data.directory,
-                preloaded=data.preloaded,
-                segment_bytes=facts.segment_bytes,
-            ),
-            open_archive=partial(WalArchive, self._deps.backups, schedule),
-            order_base=partial(self._order_base, schedule.name),
-            report_gap=partial(self._report_gap, schedule.name),
-            renew_line=partial(self._renew_line, data.volume),
-            most_pending_bytes=math.inf if size_bytes is None else size_bytes / 4,
-        )
-
-    async def _order_base(self, name: str) -> None:
-        schedules, now_s = self._map_schedules(), trio.current_time()
-        if name not in schedules or any(each.running is not None for each in schedules.values()):
-            return
-        # Each backup pushes an older one out, so only failures are repeated.
-        is_due = name not in self._ordered_s or (schedules[name].failures and now_s - self._ordered_s[name] > _AGAIN_S)
-        if is_due and (await try_command(self._deps.proposer, TriggerBackup(name))).is_accepted:
-            self._ordered_s[name] = now_s
-
-    async def _renew_line(self, volume: str) -> None:
-        node_id = self._deps.nodes.node_id
-        copy = find_live_copy(self._deps.fsm.state, volume, node_id)
-        attempt = await try_command(self._deps.proposer, RenewCopy(volume, node_id, copy.engine_name if copy else ""))
-        if not attempt.is_accepted:
-            raise VolumeBusy(attempt.problem)
-
     # -- alerts
-
-    async def _report_gap(self, schedule: str, gap: str) -> None:
-        self._ordered_s.pop(schedule, None)
-        message = (
-            f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}."
-            f" `hivemind database info {in_command(self._app, self._spec.namespace)}` shows what can be restored, and"
-            f" `hivemind alert ack {AlertKind.ARCHIVE_GAP.id_of(self._app)}` ends this alert"
-        )
-        await self._match_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
     async def _keep_alerts(self) -> None:
         while True:
@@ -298,7 +210,6 @@ class ServerWatch:
                 await self._match_alert(AlertKind.COMMITS_UNCONFIRMED, Severity.WARNING, "")
             elif now_s - self._confirmed_s > (LATE_S if status.commits == "unknown" else UNCONFIRMED_S):
                 await self._raise_unconfirmed(status)
-            await self._match_late_archives(status, now_s)
 
     async def _raise_unconfirmed(self, status: ServerStatus) -> None:
         is_waiting = status.commits == "waiting"
@@ -309,24 +220,6 @@ class ServerWatch:
         )
         severity = Severity.CRITICAL if is_waiting else Severity.WARNING
         await self._match_alert(AlertKind.COMMITS_UNCONFIRMED, severity, message)
-
-    async def _match_late_archives(self, status: ServerStatus, now_s: float) -> None:
-        problems = {}
-        for name, schedule in self._map_schedules().items():
-            archive = status.archives.get(name, ArchiveStatus())
-            if self._explain_idle(schedule) in ("", _NO_POOL) and (archive.problem or archive.until_s is None):
-                command = f"hivemind volume backup-schedule run {in_command(name, self._spec.namespace)}"
-                lack = "" if schedule.running else f"it has no base backup yet, which `{command}` makes"
-                problems[name] = archive.problem or lack
-        self._failing_s = {name: self._failing_s.get(name, now_s) for name, problem in problems.items() if problem}
-        if late := sorted(name for name, since_s in self._failing_s.items() if now_s - since_s > LATE_S):
-            message = (
-                f"the target of schedule {short(late[0])} lacks the newer commits of database {short(self._app)}:"
-                f" {problems[late[0]]} (`hivemind help postgres`)"
-            )
-            await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)
-        elif not problems:
-            await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, "")
 
     async def _match_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
         """Raise the database's alert of a kind, or resolve it if `message` is empty."""
