@@ -157,7 +157,7 @@ def _choose_reader(call: Call, database: Database, data: DataFacts) -> str:
     if not list_archiving_schedules(call.state, data):
         raise Conflict(
             f"database {short(database.app)!r} has no archive, because volume {short(data.volume)!r} has no backup"
-            " schedule of its files: see `hivemind help postgres`"
+            " schedule of its files: see `hivemind help postgres-recovery`"
         )
     return choose_data_node(call, call.state.volumes[data.volume], None)
 

@@ -1,4 +1,4 @@
-"""A reader follows the page about PostgreSQL on three hosts, and then on three new ones."""
+"""A reader follows the pages about PostgreSQL on three hosts, and then on three new ones."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _FILES = "echo secret > key.txt; echo 'correct horse' > passphrase.txt"
 
 
 class Walk:
-    """Follows the page in pieces, between which a person would wait."""
+    """Follows the pages in pieces, between which a person would wait."""
 
     def __init__(self, site: Site, home: Path, store: str) -> None:
         home.mkdir()
@@ -38,15 +38,15 @@ class Walk:
         self._site, self._piece = site, home / "postgres.md"
         self._reader = Reader(site.cluster, home, self.words, own_servers=[store])
 
-    def follow(self, start: str, end: str, given: str = "") -> None:
-        """Follow the text from `start` up to `end`, after the commands `given`."""
-        text = pages(["postgres"])[0].read_text()
+    def follow(self, topic: str, start: str, end: str | None = None, given: str = "") -> None:
+        """Follow a page from `start` up to `end` or to its end, after the commands `given`."""
+        text = pages([topic])[0].read_text()
         first = text.index(start)
-        self._piece.write_text(text[first : text.index(end, first)])
+        self._piece.write_text(text[first : None if end is None else text.index(end, first)])
         self._reader.follow(self._piece, given)
 
     def type(self, commands: str) -> None:
-        self.follow("#", "#", commands)
+        self.follow("postgres", "#", "#", commands)
 
     def read(self, path: str = "") -> Any:
         return self._site.call("GET", f"/databases/db{path}?namespace=shop")
@@ -70,30 +70,33 @@ def test_the_manual_is_followed(tmp_path: Path) -> None:
 
     with open_postgres_site(tmp_path / "lost", 15, 18) as site, serve_s3(site.cluster.lab.place.observer) as store:
         walk = Walk(site, tmp_path / "home", store)
-        walk.follow("# PostgreSQL", "## No commit is lost", _FILES)
+        walk.follow("postgres", "# PostgreSQL", "## Synchronous replication", _FILES)
         walk.wait_synchronous()
-        walk.follow("## No commit is lost", "Keep the passphrase")
+        walk.follow("postgres", "## Synchronous replication", "## Disabling")
+        walk.follow("postgres-recovery", "## WAL archiving", "Keep the passphrase")
         walk.wait_range(is_present=True)
-        walk.follow("Keep the passphrase", "### A table was dropped")
+        walk.follow("postgres-recovery", "Keep the passphrase", "## Restoring a dropped table")
 
         walk.type(f"{_PSQL} 'CREATE TABLE orders AS SELECT generate_series(1, 1042) AS n'")
         walk.words["2026-03-01 14:02"] = datetime.now().astimezone().replace(tzinfo=None).isoformat(" ")
-        walk.follow("### A table was dropped", "### A new cluster", f"{_PSQL} 'DROP TABLE orders'")
+        drop = f"{_PSQL} 'DROP TABLE orders'"
+        walk.follow("postgres-recovery", "## Restoring a dropped table", "## Disaster recovery", drop)
         check_rows(walk)
         walk.wait_range(is_present=True, until_s=time.time())
 
     # All stores of this process have the same objects.
     with open_postgres_site(tmp_path / "new", 15, 18) as site, serve_s3(site.cluster.lab.place.observer) as store:
         walk = Walk(site, tmp_path / "new-home", store)
-        walk.follow("The examples use", "```console", _FILES)
-        walk.follow("### A new cluster", "The new, empty database")
+        walk.follow("postgres", "The examples use", "```console", _FILES)
+        walk.follow("postgres-recovery", "## Disaster recovery", "The new, empty database")
         walk.words["2026-03-01T14:09:41Z"] = walk.wait_range(is_present=False)
-        walk.follow("The new, empty database", "## A major upgrade")
+        walk.follow("postgres-recovery", "The new, empty database")
         check_rows(walk)
 
         walk.wait_synchronous()
         newer = "sed 's#postgres:17#postgres:18#' compose.yaml > newer.yaml"
         walk.type(f"{newer}; hivemind stack diff -f newer.yaml 2>&1 | grep 'hivemind database upgrade db'")
-        walk.follow("## A major upgrade", "## What it costs")
+        walk.follow("postgres-upgrades", "## Running an upgrade")
+        walk.follow("postgres", "## Disabling", "## Overhead")
         check_rows(walk)
         wait_until(lambda: not site.call("GET", "/databases")["databases"], WAIT_S, "the end of the database")

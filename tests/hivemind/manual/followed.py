@@ -62,6 +62,8 @@ ELSEWHERE = {
     "image-scanning": "tests/integration/test_image_scans.py",
     "lost-data": "tests/integration/test_lost_data.py",
     "postgres": "tests/e2e/test_postgres_manual.py",
+    "postgres-recovery": "tests/e2e/test_postgres_manual.py",
+    "postgres-upgrades": "tests/e2e/test_postgres_manual.py",
     "previews": "tests/integration/test_previews.py",
     "single-sign-on": "tests/dashboard/test_single_sign_on.py",
     "second-factor": "tests/integration/test_second_factor.py",
