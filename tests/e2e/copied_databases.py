@@ -186,7 +186,7 @@ class Site:
 
         def find() -> dict[str, Any] | None:
             containers = database.call("GET", "/containers")["containers"]
-            return next((each for each in containers if each["status"] == "running"), None)
+            return next((each for each in containers if (each["app"], each["status"]) == ("db", "running")), None)
 
         container = wait_until(find, WAIT_S, partial(self.describe, database), poll_s=0.3, errors=NOT_YET)
         return self.cluster.number_of(container["node_id"]), container

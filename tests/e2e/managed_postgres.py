@@ -1,4 +1,8 @@
-"""A PostgreSQL with `database: postgres` in the site of `copied_databases`, with the layout of its official image."""
+"""A stack in the site of `copied_databases`: a managed PostgreSQL, and a connected application that depends on it.
+
+The database `db` has the layout of the official image. The application `web` holds a session and reconnects. It only
+reads, so that tests decide when the server is idle.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +21,8 @@ from tests.support.postgres_images import make_archive, name_image
 from tests.support.waiting import wait_until
 
 PASSPHRASE = "correct horse"
+APPLICATION = "web"
+_STAY_CONNECTED = r"trap exit INT TERM; while :; do echo 'SELECT 1 \watch 1' | psql -w >/dev/null & wait; sleep 1; done"
 
 
 @contextmanager
@@ -36,6 +42,24 @@ class Postgres(Database):
 
     def describe_container(self) -> dict[str, Any]:
         return {**super().describe_container(), "env": {"POSTGRES_INITDB_ARGS": "--data-checksums"}, **self._fields}
+
+    def deploy(self, **volume: Any) -> None:
+        super().deploy(**volume)
+        application = {
+            "name": APPLICATION,
+            "image": self._image,
+            "command": ["sh", "-c", _STAY_CONNECTED],
+            "env": {"PGHOST": "db", "PGUSER": "postgres", "PGAPPNAME": APPLICATION, "PGCONNECT_TIMEOUT": "3"},
+            "secrets": [{"name": "password", "env": "PGPASSWORD"}],
+            "depends_on": [{"app": "db"}],
+            "image_volumes": "discard",
+        }
+        self._create("/deploy", "/apps", application)
+
+    def wait_connected(self) -> None:
+        """Wait until the application has a session with the server."""
+        sessions = f"SELECT pid FROM pg_stat_activity WHERE application_name = '{APPLICATION}'"
+        wait_until(lambda: self.ask(sessions), WAIT_S, lambda: f"the application of {self.describe()}", poll_s=0.5)
 
     def ask(self, text: str) -> list[str]:
         """Run a query as soon as the server answers."""
@@ -146,7 +170,9 @@ class Postgres(Database):
 def start_postgres(site: Site, major: int, *, node: int = 2, copies: int = 2, **fields: Any) -> tuple[Postgres, Load]:
     """Deploy a database, and write to it until the site ends."""
     database = Postgres(site, major, site.take_port(), **fields)
-    return database, site.start(database, node=node, copies=copies)
+    load = site.start(database, node=node, copies=copies)
+    database.wait_connected()
+    return database, load
 
 
 def describe_s3(url: str) -> dict[str, Any]:

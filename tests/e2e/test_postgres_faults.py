@@ -316,7 +316,7 @@ def test_an_upgrade_of_a_gigabyte_and_the_way_back(site: Site) -> None:
     database.ask("CREATE VIEW old AS SELECT datlastsysoid FROM pg_database")
     result = database.upgrade(18)
     assert (result["stage"], "datlastsysoid" in result["message"]) == ("failed", True), result
-    assert database.call("GET", "/containers")["containers"][0]["restart_count"] == 0
+    assert site.find_container(database)[1]["restart_count"] == 0
     database.ask("DROP VIEW old")
     assert database.upgrade(18, check=True)["stage"] == "checked"
 
