@@ -118,8 +118,9 @@ class Upgrader:
         await self._record(PassUpgradeCheck(app, upgrade.id, message))
 
     async def _convert(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
+        # A replica stays wanted until the leader has stopped it, which it does for an app with dependents.
         await self._fsm.watch.wait_until(
-            lambda: all(task.wanted or task.app != app for task in list_active_users(self._fsm.state, data.volume))
+            lambda: all(task.app != app for task in list_active_users(self._fsm.state, data.volume))
         )
         async with self._data.holding_unused(data.volume) as source:
             async with self._load(app, data, upgrade, is_trial=False) as converted:

@@ -68,6 +68,7 @@ def test_no_commit_is_lost_and_any_second_comes_back(site: Site) -> None:
 def test_a_major_upgrade_its_way_back_and_a_plain_database_again(site: Site) -> None:
     database = Postgres(site, 15, site.take_port())
     site.deploy(database, node=2)
+    database.wait_connected()
     database.wait_synchronous()
     database.ask("INSERT INTO numbers SELECT generate_series(1, 1000); CREATE ROLE reader LOGIN PASSWORD 'x'")
     database.ask("ALTER SYSTEM SET work_mem = '7MB'")
