@@ -54,7 +54,9 @@ class LogSource(Struct, frozen=True):
 
 
 def make_app_source(name: str) -> LogSource:
-    return LogSource(lambda state: state.list_app_tasks(name), lambda state: name not in state.apps)
+    return LogSource(
+        lambda state: state.list_app_tasks(name), lambda state: name not in state.apps and name not in state.jobs
+    )
 
 
 def make_run_source(run: Run) -> LogSource:

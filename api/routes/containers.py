@@ -46,6 +46,7 @@ from api.views.container import (
     revision_number,
 )
 from consensus.encoding.timestamp import format_utc
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short, split
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
@@ -286,11 +287,14 @@ async def get_logs(call: Call) -> Response | Raw | Stream:
 
 
 async def get_app_logs(call: Call) -> Response | Raw | Stream:
-    """Get the logs of all replicas of an app."""
+    """Get the logs of all replicas of an app, or of the kept runs of a stack's scheduled service."""
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is not None:
         return await answer_logs(call, make_app_source(name), app.spec, apps=[(app.spec.namespace, short(name))])
+    job = call.state.jobs.get(name)
+    if job is not None and STACK_LABEL in job.spec.labels and call.reach.holds(job.spec.namespace):
+        return await answer_logs(call, make_app_source(name), job.spec)
     namespace = split(name)[0] or call.usual_namespace
     if call.query.boolean("previous") and call.reach.holds(namespace):
         apps, stopping = [(namespace, short(name))], call.state.list_app_tasks(name)

@@ -15,6 +15,8 @@ from consensus.model.namespace import short
 from consensus.model.run import Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task
+from consensus.queries.job_dependencies import explain_hold
+from consensus.store import lookups
 from consensus.store.state import State
 
 
@@ -25,6 +27,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
         next_run_at: the next time of the schedule; null if there is none.
         skipped: the last run that was left out, and why.
         owner: the user for whom its schedule acts; null if there is none.
+        message: what the job's new version waits for before it runs; "" if nothing.
     """
 
     name: str
@@ -44,6 +47,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
     created_at: str
     updated_at: str
     owner: str | None = None
+    message: str = ""
 
 
 class JobDetail(JobItem, frozen=True, kw_only=True):
@@ -105,6 +109,10 @@ class RunDetail(RunItem, frozen=True, kw_only=True):
     containers: list[RunContainer]
 
 
+def list_stack_jobs(state: State, stack: str) -> list[Job]:
+    return [state.jobs[key] for key in state.find(lookups.JOBS_BY_STACK, stack)]
+
+
 def _next_run_s(job: Job) -> float | None:
     if job.spec.schedule is None or job.spec.suspended:
         return None
@@ -133,6 +141,7 @@ def job_item(state: State, job: Job) -> JobItem:
         created_at=format_utc(job.created_at_s),
         updated_at=format_utc(job.updated_at_s),
         owner=name_owner(state, "job", job.name),
+        message=explain_hold(state, job),
     )
 
 

@@ -182,6 +182,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.TriggerJob: job.trigger,
     commands.DeleteJob: job.delete,
     commands.ScheduleRun: job.schedule,
+    commands.ReleaseJob: job.release,
     commands.AttemptRun: job.attempt,
     commands.EndRun: job.end,
     commands.ForgetRuns: job.forget_runs,

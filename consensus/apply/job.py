@@ -18,18 +18,21 @@ from consensus.commands import (
     DeleteJob,
     EndRun,
     ForgetRuns,
+    ReleaseJob,
     ScheduleRun,
     SuspendJob,
     TriggerJob,
     UpdateJob,
 )
 from consensus.encoding.timestamp import format_utc
+from consensus.log.features import SCHEDULED_SERVICES
 from consensus.model.event import EventType
 from consensus.model.job import Job
 from consensus.model.namespace import in_url
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
 from consensus.queries.confinement import confines
+from consensus.queries.job_dependencies import explain_hold, hash_containers, is_unreleased
 from consensus.queries.owners import explain_stop
 from consensus.store.tenancy import compute_run_use, count_active_runs, describe_overdraft
 
@@ -108,7 +111,8 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
     before = job
     revision = draft.put_spec(spec.task_spec)
     confined = job.confined or confines(draft.state, draft.reach)
-    job = replace(job, spec=spec, revision=revision, updated_at_s=draft.time_s, confined=confined)
+    is_paused = job.is_paused and spec.suspended
+    job = replace(job, spec=spec, revision=revision, updated_at_s=draft.time_s, confined=confined, is_paused=is_paused)
     if (spec.schedule, spec.time_zone, spec.suspended) != (
         before.spec.schedule,
         before.spec.time_zone,
@@ -129,7 +133,8 @@ def suspend(draft: Draft, command: SuspendJob) -> AnyOutcome:
     if job.spec.suspended is command.suspended:
         return Done()
     spec = replace(job.spec, suspended=command.suspended)
-    job = replace(job, spec=spec, updated_at_s=draft.time_s, scheduled_until_s=draft.time_s)
+    is_paused = command.suspended and draft.state.feature_level >= SCHEDULED_SERVICES
+    job = replace(job, spec=spec, updated_at_s=draft.time_s, scheduled_until_s=draft.time_s, is_paused=is_paused)
     draft.put_job(job)
     return _begin_if_single(draft, job, "created") or Done()
 
@@ -153,6 +158,8 @@ def trigger(draft: Draft, command: TriggerJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.name)
     if job is None:
         return not_found("job", command.name)
+    if hold := explain_hold(draft.state, job):
+        return conflict(f"the new version of job {job.name!r} {hold}")
     obstacle = _make_way(draft, job) or _no_room(draft, job)
     if obstacle:
         return conflict(obstacle)
@@ -161,11 +168,11 @@ def trigger(draft: Draft, command: TriggerJob) -> AnyOutcome:
 
 def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
     """Begin or skip a run that is due. A due time that has been handled already, such as by a previous leader, is
-    ignored."""
+    ignored. So is one of a job that a deploy has just given a new version to hold: it stays due."""
     job = draft.state.jobs.get(command.job)
     if job is None:
         return not_found("job", command.job)
-    if command.scheduled_at_s <= job.scheduled_until_s or job.spec.suspended:
+    if command.scheduled_at_s <= job.scheduled_until_s or job.spec.suspended or explain_hold(draft.state, job):
         return Done()
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
     stop = explain_stop(draft.state, "job", job.name, draft.time_s)
@@ -176,6 +183,13 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
         draft.emit(EventType.RUN_SKIPPED, [f"job/{job.name}"], job=job.name, scheduled_at=at, message=skipped)
         return Done()
     return _begin(draft, job, "schedule", command.scheduled_at_s)
+
+
+def release(draft: Draft, command: ReleaseJob) -> AnyOutcome:
+    job = draft.state.jobs.get(command.job)
+    if job is not None and is_unreleased(job) and not explain_hold(draft.state, job):
+        draft.put_job(replace(job, released_for=hash_containers(job.spec)))
+    return Done()
 
 
 def _no_room(draft: Draft, job: Job) -> str:

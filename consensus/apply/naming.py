@@ -21,6 +21,7 @@ from consensus.log.features import NAMES_PER_NAMESPACE
 from consensus.model.affinity import with_values
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
+from consensus.model.job import JobSpec
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
@@ -133,7 +134,7 @@ def _renamed(spec: W, *, volume: Change, app: Change, service: Change, data: dat
         spec = spec.remounted(lambda mount: replace(mount, name=volume(mount.name)))
     if spec.service_affinity:
         changes["service_affinity"] = with_values(spec.service_affinity, {"app": app, "service": service})
-    if isinstance(spec, AppSpec) and spec.depends_on:
+    if isinstance(spec, AppSpec | JobSpec) and spec.depends_on:
         changes["depends_on"] = [replace(one, app=app(one.app)) for one in spec.depends_on]
     return data_uses.rename_data(replace(spec, **changes) if changes else spec, data)
 

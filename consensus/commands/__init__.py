@@ -146,6 +146,7 @@ from consensus.commands.job import (
     DeleteJob,
     EndRun,
     ForgetRuns,
+    ReleaseJob,
     ScheduleRun,
     SuspendJob,
     TriggerJob,
@@ -336,6 +337,7 @@ AnyCommand = (
     | TriggerJob
     | DeleteJob
     | ScheduleRun
+    | ReleaseJob
     | AttemptRun
     | EndRun
     | ForgetRuns

@@ -47,6 +47,12 @@ class ScheduleRun(Command, frozen=True):
     skip: str = ""
 
 
+class ReleaseJob(Command, frozen=True):
+    """Records that the dependencies of a job are up for its current version. It has no effect if they are not."""
+
+    job: str
+
+
 class AttemptRun(Command, frozen=True):
     """Creates tasks for those slots of a run that have neither an active task nor a successful one."""
 

@@ -73,6 +73,7 @@ from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, D
 from consensus.commands.domain import ReportDomains, SetDomainPage
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
+from consensus.commands.job import ReleaseJob
 from consensus.commands.join_token import UseJoinToken
 from consensus.commands.login_provider import RecordProviderLogin
 from consensus.commands.node import (
@@ -305,6 +306,8 @@ CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
 INPUT_AUTHORS = 6
 """From this level on, the state has the rights of who wrote a secret or config file, and who chose a destination."""
+SCHEDULED_SERVICES = 6
+"""From this level on, jobs can depend on apps, and a service of a compose file can have a schedule."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -449,6 +452,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     EndVerification: VERIFIED_BACKUPS,
     StopForHandover: 4,
     FinishHandover: 4,
+    ReleaseJob: SCHEDULED_SERVICES,
 }
 """Commands that were added after level 1. Those that only write a row have the level of its table instead."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
@@ -477,6 +481,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (UpdateConfigFile, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "approve"): INPUT_AUTHORS,
     (UpdateConfigFile, "approve"): INPUT_AUTHORS,
+    (JobSpec, "depends_on"): SCHEDULED_SERVICES,
     (AppSpec, "autoscale"): 2,
     (AppSpec, "stable_names"): 3,
     (AppSpec, "aliases"): 3,

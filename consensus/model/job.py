@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 from msgspec.structs import fields
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.dependency import Dependency, dependency_problems
 from consensus.model.quantity import Duration, duration_s, unreadable
 from consensus.model.run import RunPolicy
 from consensus.model.schedule import schedule_problems
@@ -48,6 +49,8 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         retry_delay: the pause before the first retry. It doubles with each one.
         timeout: for the whole run with its retries, without the time in which it waits for earlier runs.
         history: how many finished runs are kept.
+        depends_on: the apps that must be up before a new version of the job runs for the first time, such as a
+            migration. A run that is due meanwhile starts afterwards.
     """
 
     kind: Literal["job"] = "job"
@@ -62,6 +65,7 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     retry_delay: Duration = "10s"
     timeout: Duration | None = None
     history: KeptRuns = KeptRuns()
+    depends_on: list[Dependency] = field(default_factory=list)
 
     @property
     def starting_deadline_s(self) -> float:
@@ -97,15 +101,21 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             for i, mount in enumerate(container.volumes):
                 if mount.per_replica:
                     yield f"{where}volumes[{i}].per_replica", "expected false: a job has no replicas"
+        yield from dependency_problems(self.name, self.depends_on)
+        for i, dependency in enumerate(self.depends_on):
+            if dependency.restart:
+                yield f"depends_on[{i}].restart", "expected false: each run of a job starts new containers"
         if self.schedule is not None:
             yield from schedule_problems(self.schedule, self.time_zone)
         else:
             for name in ("time_zone", "concurrency_policy", "starting_deadline"):
                 if getattr(self, name) != _DEFAULTS[name]:
                     yield name, "expected schedule, too: without it, the job runs only once"
+            if self.depends_on:
+                yield "depends_on", "expected schedule, too: without it, the job runs right away"
 
 
-_DEFAULTS = {field.name: field.default for field in fields(JobSpec)}
+_DEFAULTS = {each.name: each.default for each in fields(JobSpec)}
 
 
 class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -118,6 +128,9 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
         skipped: why the last skipped run was skipped.
         confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
             that trust its namespace.
+        released_for: the fingerprint of the last version of its containers for which `depends_on` was met.
+        is_paused: whether a request to suspend it has set `suspended`, and not a whole spec. Starting its stack then
+            resumes it.
     """
 
     spec: JobSpec
@@ -128,6 +141,8 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
     scheduled_until_s: float = 0.0
     skipped: str = ""
     confined: bool = False
+    released_for: str = ""
+    is_paused: bool = False
 
     @property
     def name(self) -> str:

@@ -21,6 +21,7 @@ git_stacks.py       the stacks that follow a git repository; stack_drift.py: how
 image_policy.py     what the security policies say of images
 image_updates.py    which tags of an app are watched, and which new images it lacks
 isolation_needs.py  which workloads depend on the packet rules of their node
+job_dependencies.py  what a new version of a scheduled job waits for
 leaving.py          what a node takes with it when it leaves
 lost_replicas.py    replicas on lost nodes, which stay until their successors serve
 machine_order.py    makes the command that creates a cloud machine

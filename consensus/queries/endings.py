@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
@@ -11,6 +13,7 @@ from consensus.model.namespace import short
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp
+from consensus.store import lookups
 from consensus.store.indexes import list_awaited_completions
 from consensus.store.state import State
 
@@ -57,7 +60,10 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
 
 
 def must_complete(state: State, app: App) -> bool:
-    """Return whether another app waits for the completion of this one."""
+    """Return whether another app, or a job, waits for the completion of this one."""
+    for job in state.get_members(lookups.JOBS_BY_DEPENDENCY, app.name):
+        if any((each.app, each.condition) == (app.name, "completed") for each in state.jobs[job].spec.depends_on):
+            return True
     names = {name for name, _ in state.specs_by_awaited_app.get(app.name, ())}
     others = (state.apps[name] for name in names if name in state.apps)
     specs = (_get_spec(state, other, _get_coming_revision(state, other)) for other in others)
@@ -77,20 +83,28 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
         return []
     # A lost replica of a running app does not wait for updates: that would prolong an outage.
     awaits_updates = app is not None and (revision != app.revision or must_complete(state, app))
-    measured = (_measure(state, dependency, awaits_updates=awaits_updates) for dependency in spec.depends_on)
+    measured = (measure_dependency(state, dependency, awaits_updates=awaits_updates) for dependency in spec.depends_on)
     return [awaited for awaited in measured if awaited is not None]
 
 
 def list_dependency_replicas(state: State, app: App) -> list[Task]:
     """Return the replicas of the apps that the app's next revision depends on, directly or through other apps."""
-    found, unvisited = dict[str, App](), [app]
+    names = dict.fromkeys(each.app for each in list_indirect_dependencies(state, [app.name]))
+    return [task for name in names if name in state.apps for task in _list_replicas(state, state.apps[name])]
+
+
+def list_indirect_dependencies(state: State, names: Iterable[str]) -> Iterator[Dependency]:
+    """Yield the dependencies of the next revisions of these apps, and those of the apps that they lead to."""
+    unvisited = sorted(names)
+    seen = set(unvisited)
     while unvisited:
-        dependent = unvisited.pop()
-        for dependency in _get_spec(state, dependent, _get_coming_revision(state, dependent)).depends_on:
-            if dependency.app not in found and dependency.app in state.apps:
-                found[dependency.app] = state.apps[dependency.app]
-                unvisited.append(found[dependency.app])
-    return [task for each in found.values() for task in _list_replicas(state, each)]
+        if (app := state.apps.get(unvisited.pop())) is None:
+            continue
+        for dependency in _get_spec(state, app, _get_coming_revision(state, app)).depends_on:
+            yield dependency
+            if dependency.app not in seen:
+                seen.add(dependency.app)
+                unvisited.append(dependency.app)
 
 
 def find_failed_dependency(state: State, name: str, revision: int) -> Task | None:
@@ -122,7 +136,7 @@ def describe_failed_dependency(task: Task) -> str:
     return f"{short(task.app)}, which it depends on, {verb}: {task.message or task.status.state.word}"
 
 
-def _measure(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
+def measure_dependency(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
     """Return the dependency with its progress; None if it is up."""
     app = state.apps.get(dependency.app)
     if app is None:

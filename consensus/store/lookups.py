@@ -15,6 +15,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.cluster_image import tagged
 from consensus.model.http_route import AUTO, wildcard_of
+from consensus.model.image import repository
 from consensus.model.image_pin import images_of
 from consensus.model.namespace import short, split
 from consensus.model.versions import HELM_KIND, Versioned, find_object_key
@@ -152,6 +153,14 @@ APPS_BY_BOUND_PORT: Lookup[str] = _declare(
 APPS_BY_STACK: Lookup[str] = _declare(
     "apps", "stack", lambda _, app: (name,) if (name := app.spec.labels.get(STACK_LABEL)) == app.spec.namespace else ()
 )
+JOBS_BY_STACK: Lookup[str] = _declare(
+    "jobs", "stack", lambda _, job: (name,) if (name := job.spec.labels.get(STACK_LABEL)) == job.spec.namespace else ()
+)
+JOBS_BY_DEPENDENCY: Lookup[str] = _declare("jobs", "dependency", lambda _, job: (d.app for d in job.spec.depends_on))
+JOBS_BY_REPOSITORY: Lookup[str] = _declare(
+    "jobs", "repository", lambda _, job: set(map(repository, images_of(job.spec)))
+)
+"""By the names of their images without tag and digest."""
 APPS_WITH_OWN_VOLUMES: Lookup[str] = _declare(
     "apps", "own volumes", lambda _, app: (app.spec.namespace,) if app.spec.has_own_volumes else ()
 )

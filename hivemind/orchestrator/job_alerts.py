@@ -1,4 +1,7 @@
-"""Alerts about scheduled jobs whose runs fail. An alert ends with the next success, or with its job."""
+"""Alerts about scheduled jobs whose runs fail or cannot start.
+
+An alert ends with the next success, or with its job.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,10 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
+from consensus.model.schedule import next_due_s
 from consensus.model.task import Task, TaskState
 from consensus.queries.alerts import Problem, match_alert, resolve_alerts
+from consensus.queries.job_dependencies import explain_hold
 from consensus.store.state import State
 
 _KIND = AlertKind.JOB_FAILED
@@ -18,6 +23,8 @@ _RESOURCE = "job/"
 _FAILS_FROM = 2
 """The number of failed attempts from which a run counts as failing. With the default retries, it ends only after ten
 minutes."""
+_PATIENCE_S = 1800.0
+"""How long a due run may wait for the job's dependencies without an alert: longer than a slow migration."""
 
 
 def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
@@ -25,6 +32,12 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
 
     It must be planned with the same state as the forgetting of runs, and be proposed before it.
     """
+    if (hold := explain_hold(state, job)) and wall_s >= compute_overdue_s(job):
+        headline = f"job {job.name} is overdue"
+        message = f"{headline}: its new version {hold}; deploy a fix, or roll back"
+        problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=headline)
+        yield from match_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
+        return
     run = _find_deciding_run(state, job)
     has_succeeded = run is not None and run.status is JobRunStatus.SUCCEEDED
     # A job without any run may have taken the name of a deleted one.
@@ -35,6 +48,17 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
         # The raised message goes on with the last lines: see `failed_replicas`.
         problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
         yield from match_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
+
+
+def compute_overdue_s(job: Job) -> float:
+    """Return when a job that waits for its dependencies gets an alert, in Unix seconds; infinity for never."""
+    if job.spec.schedule is None or job.spec.suspended:
+        return float("inf")
+    return next_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s) + _PATIENCE_S
+
+
+def is_raised(state: State, job: Job) -> bool:
+    return _KIND.id_of(job.name) in state.alerts
 
 
 def plan_deleted(state: State) -> list[ResolveAlert]:

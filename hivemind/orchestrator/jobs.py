@@ -1,21 +1,22 @@
 """Starts the runs of jobs by schedule, raises their alerts, and forgets the oldest finished runs.
 
-If several instants of a schedule have passed without a leader, only one run is started. Applying a command twice for
-the same instant starts one run, so two leaders may propose it.
+If several instants of a schedule have passed without a leader, or while the job waited for its dependencies, only one
+run is started. Applying a command twice for the same instant starts one run, so two leaders may propose it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consensus.commands import ForgetRuns, RaiseAlert, ResolveAlert, ScheduleRun
+from consensus.commands import ForgetRuns, RaiseAlert, ReleaseJob, ResolveAlert, ScheduleRun
 from consensus.model.job import Job
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.schedule import last_due_s, next_due_s
+from consensus.queries.job_dependencies import explain_hold, is_unreleased
 from consensus.store.state import State
 from hivemind.orchestrator import job_alerts
 
-Command = ScheduleRun | ForgetRuns | RaiseAlert | ResolveAlert
+Command = ScheduleRun | ReleaseJob | ForgetRuns | RaiseAlert | ResolveAlert
 
 
 def plan(state: State, names: Iterable[str], wall_s: float) -> list[Command]:
@@ -26,7 +27,10 @@ def plan(state: State, names: Iterable[str], wall_s: float) -> list[Command]:
         if job is None:
             continue
         commands += job_alerts.plan(state, job, wall_s)
-        due = _due(job, wall_s)
+        is_held = bool(explain_hold(state, job))
+        if is_unreleased(job) and not is_held:
+            commands.append(ReleaseJob(name))
+        due = None if is_held else _due(job, wall_s)
         if due is not None:
             late_s = wall_s - due
             too_late = late_s > job.spec.starting_deadline_s
@@ -48,6 +52,14 @@ def _beyond_history(job: Job, runs: list[Run]) -> list[Run]:
     bad = [run for run in runs if run.status.finished and run.status is not JobRunStatus.SUCCEEDED]
     kept = job.spec.history
     return [*good[: max(0, len(good) - kept.succeeded)], *bad[: max(0, len(bad) - kept.failed)]]
+
+
+def wake_s(state: State, job: Job, wall_s: float) -> float:
+    """When the job needs another look if nothing changes, in Unix seconds; infinity for never."""
+    if not explain_hold(state, job):
+        return due_s(job)
+    alert_at_s = job_alerts.compute_overdue_s(job)
+    return alert_at_s if alert_at_s > wall_s or not job_alerts.is_raised(state, job) else float("inf")
 
 
 def due_s(job: Job) -> float:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.wait import AwaitsApps
+from consensus.queries.job_dependencies import is_unreleased, list_dependent_jobs
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
@@ -273,7 +274,8 @@ class Plans:
 
     def _jobs(self, state: State, now_s: float, wall_s: float) -> Job | None:
         changed = self._take_changed(JOBS, state).union(self._agenda.due(wall_s))
-        names = frozenset(name for name in changed if name in state.jobs)
+        waiting = {name for name in list_dependent_jobs(state, changed) if is_unreleased(state.jobs[name])}
+        names = frozenset(name for name in changed | waiting if name in state.jobs)
         return _plan_each(JOBS, 0, "job", names, lambda some: jobs.plan(state, some, wall_s))
 
     def _runs(self, state: State, now_s: float, wall_s: float) -> Job | None:
@@ -282,7 +284,7 @@ class Plans:
             job = state.jobs.get(name)
             due_s = INF
             with contained(f"job {name}"):
-                due_s = min(runs.due_s(state, name), INF if job is None else jobs.due_s(job))
+                due_s = min(runs.due_s(state, name), INF if job is None else jobs.wake_s(state, job, wall_s))
             self._agenda.note(name, due_s)
         owners = frozenset(name for name in changed if name in state.run_ids_by_owner)
         return _plan_each(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))

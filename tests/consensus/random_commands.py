@@ -531,6 +531,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.UpdateJob(_job(rng)),
     lambda rng, _: c.SuspendJob(rng.choice(_JOBS), suspended=rng.random() < 0.5),
     lambda rng, _: c.TriggerJob(rng.choice(_JOBS)),
+    lambda rng, _: c.ReleaseJob(rng.choice(_JOBS)),
     lambda rng, _: c.DeleteJob(rng.choice(_JOBS)),
     lambda rng, _: c.ScheduleRun(rng.choice(_JOBS), rng.uniform(1000, 1200), rng.choice(["", "", "late"])),
     lambda rng, state: c.AttemptRun(_some_run(rng, state), [rng.randint(0, 4)]),

@@ -115,7 +115,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     JobSpec: {
         **_WORKLOAD,
         **_all(FREE, "kind schedule time_zone concurrency_policy starting_deadline suspended completions parallelism"),
-        **_all(FREE, "backoff_limit retry_delay timeout history"),
+        **_all(FREE, "backoff_limit retry_delay timeout history depends_on"),
     },
     VirtualService: _all(CONFINED, "name ports headless includes_unready"),
     ImageUpdates: _all(FREE, "mode interval"),

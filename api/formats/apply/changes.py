@@ -42,7 +42,7 @@ from consensus.store.tables import list_labelled
 
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
 W = TypeVar("W", bound=WorkloadSpec)
-Verb = Literal["create", "update", "start", "run", "delete", "none"]
+Verb = Literal["create", "update", "start", "stop", "run", "delete", "none"]
 
 
 class Planned(Struct, frozen=True):
@@ -117,9 +117,10 @@ def plan_changes(
         for name, app in _map_present(state, "apps", namespace, wanted.apps, owner if prune else None).items()
         if owner is None or owner.claims(app.spec.labels, is_wanted=name in wanted.apps)
     }
+    yield from _plan_kind_changes(state, namespace, wanted, owner)
     if prune:
         # First, because another app may take over a published port.
-        for name in present.keys() - wanted.apps.keys():
+        for name in present.keys() - wanted.apps.keys() - wanted.jobs.keys():
             if HOOK not in present[name].spec.labels:
                 yield Planned("app", name, "delete", _make_operation("DELETE", f"/apps/{name}", namespace))
     yield from _plan_volumes(state, namespace, wanted)
@@ -146,6 +147,14 @@ def plan_changes(
             planned = replace(planned, follow_ups=(*planned.follow_ups, dismissal))
         yield planned
     yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
+
+
+def _plan_kind_changes(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[Planned]:
+    """Delete the apps of `owner` that become jobs, and the reverse. An app and a job cannot have the same name."""
+    for kind, table, names in (("app", "apps", wanted.jobs), ("job", "jobs", wanted.apps)):
+        for name, row in _map_present(state, table, namespace, names, None).items():
+            if owner is not None and owner.claims(row.spec.labels, is_wanted=False):
+                yield Planned(kind, name, "delete", _make_operation("DELETE", f"/{table}/{name}", namespace))
 
 
 def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
@@ -282,7 +291,8 @@ def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None
     if prune and owner is not None:
         for name, each in present.items():
             labels = each.spec.labels
-            if name not in wanted.jobs and labels.get(owner.label) == owner.name and HOOK not in labels:
+            is_wanted = name in wanted.jobs or name in wanted.apps
+            if not is_wanted and labels.get(owner.label) == owner.name and HOOK not in labels:
                 yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
     for name, spec in wanted.jobs.items():
         job = present.get(name)

@@ -74,6 +74,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
         pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
         pins: whether the apps name their older versions of secrets and configs, as for a return to them.
+        pins_jobs: whether scheduled jobs get the deploy's digests even with `pull_policy: always`, as apps do.
         unsized: the apps whose number of replicas the file leaves open.
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.
@@ -92,6 +93,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     starts: bool = False
     pulls: bool = False
     pins: bool = False
+    pins_jobs: bool = False
     unsized: frozenset[str]
     unnumbered_ports: Mapping[str, Sequence[Port]] = {}
     policies: Mapping[str, NetworkPolicy] = {}

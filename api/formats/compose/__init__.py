@@ -18,6 +18,7 @@ project.py           turns a compose project into the objects of a stack
 reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too
 redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
+schedules.py         services with a schedule, which become jobs
 service.py           turns a service of a compose file into an app
 shared_network.py    joins services that share one network
 stack_variables.py   the variables that the files of a stack get from git's settings and from secrets

@@ -7,7 +7,7 @@ from typing import Any
 
 from api.formats.apply.notes import Note
 from api.formats.compose.model import ComposeNetwork, ComposeProject, ComposeService
-from consensus.model.app_spec import AppSpec
+from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
 _DEFAULT = "default"
@@ -48,7 +48,7 @@ class Networks:
         return f"{self._stack}_{key}"
 
 
-def check_isolation(state: State, apps: Iterable[AppSpec]) -> Iterator[Note]:
+def check_isolation(state: State, apps: Iterable[WorkloadSpec]) -> Iterator[Note]:
     """Yield a note if the cluster cannot keep `apps` in networks that their file declares."""
     chosen = [app for app in apps if app.internal or app.networks not in ([], [f"{app.namespace}_{_DEFAULT}"])]
     if chosen and not any(map(state.filters_packets, state.nodes)):

@@ -10,10 +10,10 @@ import trio
 
 from api.containers.each_node import call_nodes
 from api.dispatch.call import Call
-from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.node import MOST_HOST_PATHS
+from consensus.model.workload import WorkloadSpec
 from runtime.volumes.host_paths import FIND_PATHS
 
 _OF_SYSTEM = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log|run))(/.*)?")
@@ -21,7 +21,7 @@ _OF_SYSTEM = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log|r
 _PATIENCE_S = 2.0
 
 
-async def warn_of_node_paths(call: Call, apps: Iterable[AppSpec]) -> list[str]:
+async def warn_of_node_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[str]:
     """Ask the nodes for the paths that `apps` mount, and return a warning for each that may surprise their author."""
     users: dict[str, list[str]] = {}
     for app in apps:

@@ -17,6 +17,7 @@ from api.formats.compose.model import ComposeProject, ComposeService, ComposeVol
 from api.formats.compose.networks import Networks, check_addresses, check_drivers
 from api.formats.compose.other_keys import check_keys
 from api.formats.compose.routes import add_routes
+from api.formats.compose.schedules import drop_server_settings, make_jobs, read_schedules
 from api.formats.compose.service import ServiceMapping
 from api.formats.compose.shared_network import join_shared_networks
 from api.formats.compose.traefik_static import is_traefik
@@ -65,10 +66,14 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
     by_service = add_databases(project, add_image_updates(project, by_service, notes), notes)
+    schedules = read_schedules(project, by_service, notes)
+    by_service |= {name: drop_server_settings(name, by_service[name], notes) for name in schedules}
     proxies = {name: service for name, service in services.items() if is_traefik(service)}
     contents = {**project.secrets, **project.configs}
     routes = add_routes(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
     apps = join_shared_networks(services, {app.name: app for app in routes.apps.values()}, notes)
+    jobs, scheduled = make_jobs(services, apps, schedules, notes), set(map(str.lower, schedules))
+    apps = {name: app for name, app in apps.items() if name not in scheduled}
     for name, app in apps.items():
         notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
     if limited := [name for name, app in apps.items() if app.resources.memory_limit and app.memswap_limit is None]:
@@ -78,6 +83,8 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     policies = read_volume_policies(project, volumes, apps, notes)
     return Wanted(
         apps=apps,
+        jobs=jobs,
+        pins_jobs=True,
         volumes=volumes,
         secrets={**routes.secrets, **_translate_contents(project.secrets, "secrets", notes)},
         configs=_translate_contents(project.configs, "configs", notes),

@@ -21,6 +21,17 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, route_fields
 
 EXTENSION = "x-hivemind"
+SCHEDULE_FIELDS = (
+    "schedule",
+    "time_zone",
+    "concurrency_policy",
+    "starting_deadline",
+    "timeout",
+    "backoff_limit",
+    "retry_delay",
+    "history",
+)
+"""The fields of a job that a service can have in its extension; see `schedules`."""
 _INTEGER = re.compile(r"[-+]?[0-9](_?[0-9]){0,17}")
 _DECIMAL = re.compile(r"[-+]?[0-9]{0,18}\.[0-9]+")
 
@@ -32,6 +43,14 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
     image_updates: Any = None
     database: Any = None
     without_copy: Any = None
+    schedule: Any = None
+    time_zone: Any = None
+    concurrency_policy: Any = None
+    starting_deadline: Any = None
+    timeout: Any = None
+    backoff_limit: Any = None
+    retry_delay: Any = None
+    history: Any = None
 
 
 class Routed(Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Tells apart the projects that share a stack by accident, as those in `shop/docker` and `wiki/docker` do. Pure.
 
-A project that has none of the stack's services gets a number, as a label of its apps. So its next deploy, too, leaves
-the other project's services alone. The first project has no such label.
+A project that has none of the stack's services gets a number, as a label of its apps and jobs. So its next deploy, too,
+leaves the other project's services alone. The first project has no such label.
 """
 
 from __future__ import annotations
@@ -17,19 +17,18 @@ from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
 PROJECT_LABEL = "hivemind.project"
+_KINDS = ("app", "job")
 
 
 def spare_strangers(state: State, stack: str, wanted: Wanted, *, is_asked: bool) -> tuple[Wanted, list[str]]:
     """Return `wanted` with its project's label, and if `is_asked`, the services of other projects, which it spares."""
-    apps = list_labelled(state, "apps", stack, LABEL, stack)
-    numbers = {short(app.name): app.spec.labels.get(PROJECT_LABEL, "") for app in apps}
-    own = {number for name, number in numbers.items() if name in wanted.apps or ("app", name) in wanted.spared}
+    rows = [row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack)]
+    numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
+    known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
+    own = {number for name, number in numbers.items() if name in known}
     if not own and numbers and is_asked:
         own = {next(number for number in map(str, count(2)) if number not in numbers.values())}
     strangers = sorted(name for name, number in numbers.items() if number not in own) if is_asked else []
     if number := min(own, default=""):
-        labelled = {
-            name: replace(app, labels={**app.labels, PROJECT_LABEL: number}) for name, app in wanted.apps.items()
-        }
-        wanted = replace(wanted, apps=labelled)
-    return replace(wanted, spared=wanted.spared | {("app", name) for name in strangers}), strangers
+        wanted = wanted.add_labels({PROJECT_LABEL: number})
+    return replace(wanted, spared=wanted.spared | {(kind, name) for kind in _KINDS for name in strangers}), strangers

@@ -16,6 +16,7 @@ class Job(Struct, frozen=True, kw_only=True):
         next_run_at: the next time of the schedule; null if there is none.
         skipped: the last run that was left out, and why.
         owner: the user for whom its schedule acts; null if there is none.
+        message: what the job's new version waits for before it runs; "" if nothing.
     """
 
     name: str
@@ -35,6 +36,7 @@ class Job(Struct, frozen=True, kw_only=True):
     next_run_at: datetime | None = None
     skipped: str = ""
     owner: str | None = None
+    message: str = ""
 
 
 class JobAnswer(Struct, frozen=True, kw_only=True):

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from consensus import commands as c
+from consensus.model.dependency import Dependency
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.run import JobRunStatus
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.orchestrator import jobs, rescheduling, runs
 from hivemind.orchestrator.agenda import Agenda
-from tests.consensus.making import Feed, running
+from tests.consensus.making import Feed, running, spec
 
 DONE = TaskStatus(state=TaskState.COMPLETED, exit_code=0)
 BROKEN = TaskStatus(state=TaskState.FAILED, exit_code=1, message="exited with code 1")
@@ -204,3 +205,22 @@ def test_the_agenda_names_what_is_due_and_forgets_replaced_instants() -> None:
     assert list(agenda.due(20.0)) == ["a"]
     agenda.note("a", float("inf"))
     assert list(agenda.due(99.0)) == []
+
+
+def test_a_job_that_waits_too_long_for_a_dependency_raises_an_alert_and_runs_when_that_is_up() -> None:
+    feed = feed_with(schedule="0 * * * *", depends_on=[Dependency(app="db")])
+    assert jobs.plan(feed.state, ["backup"], 3700.0) == []
+    # A command that the leader planned before the deploy.
+    feed.accepted(c.ScheduleRun("backup", 3600.0), c.ReleaseJob("backup"))
+    assert (feed.state.list_runs("backup"), feed.state.jobs["backup"].released_for) == ([], "")
+    overdue_s = jobs.wake_s(feed.state, feed.state.jobs["backup"], 3700.0)
+    (alert,) = jobs.plan(feed.state, ["backup"], overdue_s)
+    assert "is overdue: its new version waits for app db, which does not exist" in alert.alert.message
+    feed.accepted(alert)
+    assert jobs.wake_s(feed.state, feed.state.jobs["backup"], overdue_s) == float("inf")
+    feed.accepted(c.DeployApp(spec("db", 1)))
+    start(feed)
+    feed.accepted(*jobs.plan(feed.state, ["backup"], overdue_s))
+    assert ([run.scheduled_at_s for run in feed.state.list_runs("backup")], len(feed.state.alerts)) == ([3600.0], 0)
+    # Only the start waits.
+    feed.accepted(c.DeleteApp("db"), c.TriggerJob("backup"))

@@ -61,6 +61,14 @@ def job() -> None:
     """Manage jobs, which run to completion, once or on a schedule."""
 
 
+def print_stack_jobs(output: str, stack: Mapping[str, Any]) -> None:
+    """Print the jobs of a stack below the table of its services. Other formats have them in the stack itself."""
+    if output == "table" and (jobs := stack.get("jobs")):
+        click.echo()
+        messages = {"MESSAGE": "message"} if any(each["message"] for each in jobs) else {}
+        show(output, jobs, _COLUMNS | messages)
+
+
 def _make_body(
     base: Mapping[str, Any],
     *,

@@ -26,6 +26,8 @@ type Job struct {
 	UpdatedAt time.Time `json:"updated_at"`
 	// Owner: the user for whom its schedule acts; null if there is none.
 	Owner string `json:"owner"`
+	// Message: what the job's new version waits for before it runs; "" if nothing.
+	Message string `json:"message"`
 	// Spec: a body of PUT /jobs/{name}.
 	Spec *JobSpec `json:"spec"`
 }
@@ -126,6 +128,9 @@ type JobSpec struct {
 	Timeout string `json:"timeout,omitempty"`
 	// History: how many finished runs are kept.
 	History *JobHistory `json:"history,omitempty"`
+	// DependsOn: the apps that must be up before a new version of the job runs for the first time, such as a migration.
+	// A run that is due meanwhile starts afterwards.
+	DependsOn []Dependency `json:"depends_on,omitempty"`
 
 	rest string // of a newer server
 }

@@ -1,0 +1,77 @@
+"""Warnings about separate jobs that keep an image which a deploy replaces, and so keep running the old code."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterable, Iterator
+
+from api.formats.apply.changes import Planned
+from api.formats.apply.notes import Note
+from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL
+from consensus.model.cluster_image import tagged
+from consensus.model.image import known_digest, repository
+from consensus.model.job import JobSpec
+from consensus.model.namespace import in_command, short
+from consensus.model.side_container import SideContainer
+from consensus.model.workload import WorkloadSpec
+from consensus.store import lookups
+from consensus.store.state import State
+
+_Container = WorkloadSpec | SideContainer
+
+
+def note_outdated_jobs(
+    state: State, namespace: str, planned: Iterable[Planned], may_read: Callable[[str], bool]
+) -> Iterator[Note]:
+    """Yield a note for each job that no stack or release deploys, and that `planned` leaves on an old image.
+
+    In `namespace`, that is any version of a replaced image other than the new ones, so that a job is named again
+    if it misses a further release. Other namespaces may have reasons for other versions: there, only the replaced one
+    counts, and only if the caller `may_read` the namespace's jobs.
+    """
+    planned = list(planned)
+    pairs = list(_list_replacements(planned))
+    replaced = {repository(old.image): (old, new) for old, new in pairs}
+    own = {each.name for each in planned if each.kind == "job"}
+    current = [new for _, new in pairs]
+    for name, (old, new) in replaced.items():
+        for key in state.find(lookups.JOBS_BY_REPOSITORY, name):
+            job = state.jobs[key].spec
+            is_near = job.namespace == namespace
+            if job.labels.keys() & {STACK_LABEL, RELEASE_LABEL} or (is_near and short(key) in own):
+                continue
+            if not may_read(job.namespace) or (not is_near and state.find_held_image(old.image, namespace)):
+                continue  # An image that the cluster holds belongs to its namespace.
+            for _, used in job.containers:
+                is_old = repository(used.image) == name and (is_near or _runs(used, old))
+                if is_old and not any(_runs(used, each) for each in current):
+                    yield Note(
+                        f"job {short(key) if is_near else f'{job.namespace}/{short(key)}'}", _advise(job, used, new)
+                    )
+                    break
+
+
+def _list_replacements(planned: Iterable[Planned]) -> Iterator[tuple[_Container, _Container]]:
+    for each in planned:
+        if isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec):
+            sides = {side.name: side for side in each.after.side_containers}
+            pairs: list[tuple[_Container, _Container]] = [(each.before, each.after)]
+            pairs += [(side, sides[side.name]) for side in each.before.side_containers if side.name in sides]
+            yield from ((old, new) for old, new in pairs if not _runs(old, new))
+
+
+def _runs(used: _Container, other: _Container) -> bool:
+    """Return whether `used` runs the image of `other`. One without a digest follows its tag."""
+    digests = known_digest(used.image, used.image_digest), known_digest(other.image, other.image_digest)
+    return digests[0] == digests[1] if all(digests) else tagged(used.image) == tagged(other.image)
+
+
+def _advise(job: JobSpec, used: _Container, new: _Container) -> str:
+    # A dry run names an image that is not built yet with a placeholder for its digest.
+    image = new.image.removesuffix(f"@sha256:{'0' * 64}")
+    update = f"hivemind job update {in_command(job.name, job.namespace)}"
+    way = f"`{update} --image {shlex.quote(image)}`" if used is job else f"`{update} --file FILE` with {image}"
+    text = f"still uses the old image {used.image}; after the deploy, {way} updates it"
+    if job.schedule is None:
+        return text
+    return f"{text}. To deploy it with the stack, make it a service with a schedule: see `hivemind help scheduled-jobs`"

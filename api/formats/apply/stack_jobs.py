@@ -1,0 +1,34 @@
+"""What stopping and starting a stack does with its scheduled jobs. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.dispatch.batch import Operation
+from api.formats.apply.changes import Planned
+from api.views.job import list_stack_jobs
+from consensus.model.namespace import short
+from consensus.store.state import State
+
+
+def plan_job_stops(state: State, stack: str) -> Iterator[Planned]:
+    """Suspend the schedules, and stop the runs in progress, which would lose the services that they use."""
+    for job in list_stack_jobs(state, stack):
+        if job.spec.schedule is None:
+            continue
+        paths = [] if job.spec.suspended else ["suspend"]
+        paths += [f"runs/{run.id}/stop" for run in state.list_runs(job.name) if not run.status.finished]
+        operations = tuple(_make_operation(stack, job.name, path) for path in paths)
+        yield Planned("job", short(job.name), "stop" if paths else "none", follow_ups=operations)
+
+
+def plan_job_starts(state: State, stack: str) -> Iterator[Planned]:
+    """Resume the schedules, except those that the stack's files suspend."""
+    for job in list_stack_jobs(state, stack):
+        if job.spec.schedule is not None:
+            operations = (_make_operation(stack, job.name, "resume"),) if job.is_paused else ()
+            yield Planned("job", short(job.name), "start" if operations else "none", follow_ups=operations)
+
+
+def _make_operation(stack: str, job: str, path: str) -> Operation:
+    return Operation("POST", f"/jobs/{short(job)}/{path}?namespace={stack}")
