@@ -6,6 +6,7 @@ deferred_imports.py  imports libraries without the modules that this program doe
 config.py            the daemon's settings from flags, environment, file and defaults; settings.py: their table
 own_address.py       at which other nodes reach this machine, also while it boots
 exception_groups.py  the first error of a group
+interruptible.py     runs asynchronous work so that Ctrl-C ends it
 
 node/           puts the parts of a node together, and runs them
 machine/        the systemd unit, and the checks of `hivemind doctor`
@@ -24,6 +25,8 @@ peer/           the channel between nodes, and their trust in each other
 observability/  log and metrics; exports/: to other systems; alerting/: alerts to their receivers
 
 cli/            the command line; client/: the Python client
-deploying/      deploys a project, for the command line and for pushes; terminal/: prints results and progress
+from_checkout/  the process in which a node deploys a stack from git
+watching/       waits for deploys and prints their progress, for both; terminal/: prints tables and bars
+deploying/      the library that prepares and submits deploys
 dashboard/      the pages at ``/``; manual/: those at ``/docs``, from the Markdown in docs/
 """

@@ -1,4 +1,4 @@
-"""Prints the errors of requests, and maps them to exit codes."""
+"""Prints the errors of requests and deploys, and maps them to exit codes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import errno
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, NoReturn
 
 import click
@@ -124,12 +125,26 @@ def _exit_on_error(error: OSError) -> NoReturn:
     sys.exit(Exit.GENERAL)
 
 
+@contextmanager
+def translate_deploy_errors() -> Iterator[None]:
+    """Raise the errors of `hivemind.deploying` as those of click, which prints them and sets the exit code."""
+    try:
+        yield
+    except Exception as error:
+        # Imported here, because all commands import this module.
+        from hivemind.deploying.errors import DeployError, InvalidInput
+
+        if not isinstance(error, DeployError):
+            raise
+        raise (click.UsageError if isinstance(error, InvalidInput) else click.ClickException)(str(error)) from None
+
+
 class ExitCodes(click.Group):
     """The root command group: prints client errors to standard error, and exits with their codes."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
-            with warn_only_once():
+            with warn_only_once(), translate_deploy_errors():
                 return super().invoke(ctx)
         except ClientError as error:
             problem = error

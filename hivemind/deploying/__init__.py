@@ -1,25 +1,23 @@
-"""Deploys a project: builds its images, copies its folders, sends it to the cluster, and waits for it.
+"""The library that deploys a project: builds its images, copies its folders, and submits it to the cluster.
 
-The command line uses it for `stack deploy`, `apply` and `helm`, and a node for a push. It prints its progress, and
-raises click.ClickException with messages for users, but needs no running command.
+The command line uses it for `stack deploy`, `apply` and `helm`, and a node for a push. It reports progress as typed
+events and raises its own errors. It never prints or exits: `hivemind.watching` renders the events.
 
-from_checkout/      the process in which a node deploys a stack from git
-waits/              waits for replicas, deployments, releases and runs
 build_context.py    the files that a build needs, as a tar archive and as a fingerprint
 builds.py           builds the images of a compose project's services before the stack is deployed
-changes.py          shows what a deploy has changed, and waits for it
 charts.py           reads a Helm chart and its values, and installs or upgrades a release
 clones.py           contexts of builds that are git repositories
 compose_files.py    which compose files a command means, and the stack that they describe
+conflict_choices.py  how the user resolves conflicts between folders and their volumes
 connection.py       what a deploy needs of its connection to the cluster
+errors.py           the errors of this package
+events.py           the progress that a deploy reports
 folder_archives.py  describes these folders, and sends them
 folders.py          fills the volumes that stand for the project's folders, and copies later edits to them
 image_build.py      builds one image on a node
 input_files.py      reads paths, standard input and URLs
 manifests.py        reads Kubernetes manifests
 older_nodes.py      deploys to nodes that refuse the newer fields of mounts
-orders.py           what a user has said about conflicts between folders and their volumes
-outcome.py          waits for a stack's deploy, and then finishes it or takes it back
 project.py          deploys a compose project, or plans that
 project_files.py    reads a compose project with the local files that it mounts
 services.py         which services of a compose project are deployed, and with how many replicas

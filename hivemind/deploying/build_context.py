@@ -13,11 +13,11 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, cast
 
-import click
 from msgspec import Struct
 
 from api.formats import text_files
 from consensus.model.path_patterns import PathPatterns
+from hivemind.deploying.errors import InvalidInput
 from runtime.folders import read_entries
 from runtime.portable_files import make_relative, translate_mode
 
@@ -143,16 +143,16 @@ class _Sink:
 
 
 def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
-    """Return the context in `folder`. `dockerfile` is relative to it, as in compose files. Raises click.UsageError."""
+    """Return the context in `folder`. `dockerfile` is relative to it, as in compose files. Raises InvalidInput."""
     if not folder.is_dir():
-        raise click.UsageError(f"{folder}: expected the directory with the files of the image")
+        raise InvalidInput(f"{folder}: expected the directory with the files of the image")
     added, ignore_files = None, [folder / _IGNORE_FILE]
     if inline is not None:
         name, added = "Dockerfile.inline", inline.encode()
     else:
         path = folder / (dockerfile or "Dockerfile")
         if not path.is_file():
-            raise click.UsageError(f"{path}: there is no such Dockerfile")
+            raise InvalidInput(f"{path}: there is no such Dockerfile")
         ignore_files.insert(0, path.with_name(f"{path.name}{_IGNORE_FILE}"))
         name, data = make_relative(path, folder), path.read_bytes()
         if name.startswith("../") or os.path.isabs(name):
@@ -165,5 +165,5 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
         lines = [] if found is None else text_files.decode_file(found.read_bytes()).splitlines()
         ignored = PathPatterns(lines)
     except ValueError as error:
-        raise click.UsageError(f"{found}: {error}") from None
+        raise InvalidInput(f"{found}: {error}") from None
     return Context(folder=folder, dockerfile=name, added=added, ignored=ignored)

@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -22,6 +21,8 @@ from consensus.model.quantity import memory_bytes
 from hivemind.deploying.build_context import Context, read_context
 from hivemind.deploying.clones import Clones
 from hivemind.deploying.connection import Connection, fetch_all_rows
+from hivemind.deploying.errors import InvalidInput
+from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.image_build import run_build
 from hivemind.deploying.services import list_needed
 from runtime.builds.base_images import list_needed_images, replace_images
@@ -79,10 +80,12 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
         return hashlib.sha256(text.encode()).hexdigest()
 
 
-def list_builds(project: Project, stack: ExitStack, services: Collection[str] | None = None) -> list[ServiceBuild]:
+def list_builds(
+    project: Project, stack: ExitStack, report: Report, services: Collection[str] | None = None
+) -> list[ServiceBuild]:
     """Return the images to build for `services`, by default for all, each once and after those that it is built from.
 
-    Clones of repositories last until `stack` ends. Raises click.ClickException for what cannot be honoured.
+    Clones of repositories last until `stack` ends. Raises DeployError for what cannot be honoured.
     """
     defined = project.document["services"]
     builders: dict[str, str] = {}
@@ -91,21 +94,21 @@ def list_builds(project: Project, stack: ExitStack, services: Collection[str] | 
         if given := defined[name].get("build"):
             for image in (name_image(project.name, name, defined[name]), *(given.get("tags") or ())):
                 builders.setdefault(tagged(image), name)
-    clones = Clones(stack)
+    clones = Clones(stack, report)
     builds: dict[str, ServiceBuild] = {}
     waiting, seen = deque(defined if services is None else services), set[str]()
     while waiting:
         if (name := waiting.popleft()) in seen:
             continue
         seen.add(name)
-        build = _read_build(project, name, clones)
+        build = _read_build(project, name, clones, report)
         if build is not None and builds.setdefault(build.names[0], build) is build:
             waiting += [builders[base] for base in build.bases if base in builders]
     return _sort_builds(list(builds.values()), defined)
 
 
 def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) -> list[ServiceBuild]:
-    """Order builds by their bases, then by `depends_on`, then as in the file. Raises click.UsageError for a cycle."""
+    """Order builds by their bases, then by `depends_on`, then as in the file. Raises InvalidInput for a cycle."""
     left, done = list(builds), list[ServiceBuild]()
     needs = {build.service: set(list_needed(services, [build.service])) - {build.service} for build in builds}
     while left:
@@ -113,15 +116,15 @@ def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) ->
         ready = [build for build in left if missing.isdisjoint(build.bases)]
         if not ready:
             steps = [f"{build.service} on {base}" for build in left for base in build.bases if base in missing]
-            raise click.UsageError(f"services.{left[0].service}.build: images build on each other: {', '.join(steps)}")
+            raise InvalidInput(f"services.{left[0].service}.build: images build on each other: {', '.join(steps)}")
         # `depends_on` is about containers, so it yields where it contradicts the Dockerfiles.
         done.append(next((build for build in ready if later.isdisjoint(needs[build.service])), ready[0]))
         left.remove(done[-1])
     return done
 
 
-def _read_build(project: Project, name: str, clones: Clones) -> ServiceBuild | None:
-    """Return the build of the service `name`; None if it has none. Raises click.ClickException."""
+def _read_build(project: Project, name: str, clones: Clones, report: Report) -> ServiceBuild | None:
+    """Return the build of the service `name`; None if it has none. Raises DeployError."""
     service = project.document["services"][name]
     given = service.get("build")
     if not given:
@@ -129,15 +132,15 @@ def _read_build(project: Project, name: str, clones: Clones) -> ServiceBuild | N
     place, image = f"services.{name}.build", name_image(project.name, name, service)
     address, commit = str(given.get("context", ".")), ""
     if not is_remote(address) and not Path(address).is_dir() and service.get("image"):
-        click.echo(f"warning: {place}: there is no {address}, so {image} comes from its registry", err=True)
+        report(DeployWarning(f"{place}: there is no {address}, so {image} comes from its registry"))
         return None
     for key, message in _REFUSED.items():
         if given.get(key):
             advice = message.format(service=name, image=image, stack=project.name)
-            raise click.UsageError(f"{place}.{key}: {advice}")
+            raise InvalidInput(f"{place}.{key}: {advice}")
     for key, message in _IGNORED.items():
         if given.get(key):
-            click.echo(f"warning: {place}.{key}: {message}", err=True)
+            report(DeployWarning(f"{place}.{key}: {message}"))
     options, named = _parse_options(place, given), _parse_named_contexts(place, given, project)
     if is_remote(address):
         context, commit = clones.read_context(place, given)
@@ -166,29 +169,27 @@ def _read_build(project: Project, name: str, clones: Clones) -> ServiceBuild | N
 
 
 def _parse_named_contexts(place: str, given: Mapping[str, Any], project: Project) -> dict[str, str]:
-    """Return the images of `additional_contexts` by their names in the Dockerfile. Raises click.UsageError."""
+    """Return the images of `additional_contexts` by their names in the Dockerfile. Raises InvalidInput."""
     images, services = {}, project.document["services"]
     for name, value in (given.get("additional_contexts") or {}).items():
         where = f"{place}.additional_contexts.{name}"
         match = re.fullmatch(r"service:(?P<service>.+)|docker-image://(?P<image>\S+)", value or "")
         if match is None:
-            raise click.UsageError(
-                f"{where}: expected service:NAME or docker-image://IMAGE; copy files into the context"
-            )
+            raise InvalidInput(f"{where}: expected service:NAME or docker-image://IMAGE; copy files into the context")
         if (other := match["service"]) is not None and other not in services:
-            raise click.UsageError(f"{where}: there is no service {other!r}, or none of its profiles is chosen")
+            raise InvalidInput(f"{where}: there is no service {other!r}, or none of its profiles is chosen")
         images[name] = match["image"] or name_image(project.name, other, services[other])
     return images
 
 
 def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of `runtime.engine.image_build.BuildOptions`. Raises click.UsageError."""
+    """Return the fields of `runtime.engine.image_build.BuildOptions`. Raises InvalidInput."""
     platforms = given.get("platforms") or []
     if len(platforms) > 1:
-        raise click.UsageError(f"{place}.platforms: expected one platform, got {', '.join(platforms)}")
+        raise InvalidInput(f"{place}.platforms: expected one platform, got {', '.join(platforms)}")
     network = given.get("network") or "default"
     if network not in ("default", "host", "none"):
-        raise click.UsageError(f"{place}.network: expected default, host or none, got {network}")
+        raise InvalidInput(f"{place}.network: expected default, host or none, got {network}")
     size = given.get("shm_size")
     options = {
         "args": {key: value for key, value in (given.get("args") or {}).items() if value is not None},
@@ -223,14 +224,14 @@ def find_outdated(
             yield build
 
 
-def build_all(connection: Connection, builds: Collection[ServiceBuild]) -> None:
-    """Build the images in their order. Raises click.ClickException if a build fails."""
+def build_all(connection: Connection, builds: Collection[ServiceBuild], report: Report) -> None:
+    """Build the images in their order. Raises DeployError if a build fails."""
     digests = {name: row["digest"] for name, row in _fetch_held(connection).items()}
     for build in builds:
-        click.echo(f"building {build.image} for {build.service}", err=True)
+        report(BuildStarted(build.service, build.image))
         labels = {**build.options.get("labels", {}), CONTEXT_LABEL: build.fingerprint(digests)}
         options = {**build.options, "labels": labels}
-        digest = connection.run(partial(run_build, build.context, [build.image, *build.tags], options))
+        digest = connection.run(partial(run_build, build.context, [build.image, *build.tags], options, report))
         digests |= dict.fromkeys(build.names, digest)
 
 

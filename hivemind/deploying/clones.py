@@ -14,14 +14,15 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-import click
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.pipeline import is_ref
 from consensus.model.urls import without_login
 from hivemind.deploying.build_context import Context, read_context
-from hivemind.terminal.interruptible import run_interruptible
+from hivemind.deploying.errors import DeployError, InvalidInput
+from hivemind.deploying.events import CloneStarted, OutputLine, Report
+from hivemind.interruptible import run_interruptible
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
 
 _ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")
@@ -74,29 +75,30 @@ def parse_source(address: str) -> GitSource:
 class Clones:
     """The clones of one deploy, which are deleted when `stack` ends. Services with the same commit share one."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, report: Report) -> None:
+        self._report = report
         self._stack = stack
         self._made: dict[GitSource, tuple[Path, str]] = {}
 
     def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[Context, str]:
         """Return the context of the `build` of a service, and a text that changes with its commit.
 
-        Raises click.ClickException.
+        Raises DeployError.
         """
         try:
             source = parse_source(build["context"])
         except CheckoutFailed as error:
-            raise click.UsageError(f"{place}.context: {error}") from None
+            raise InvalidInput(f"{place}.context: {error}") from None
         if (build.get("args") or {}).get("BUILDKIT_CONTEXT_KEEP_GIT_DIR") in ("1", "true"):
             source = replace(source, keeps_git=True)
         whole = replace(source, directory="")
         if whole not in self._made:
             scratch = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="hivemind-clone-"))
-            self._made[whole] = _clone(f"{place}.context", whole, Path(scratch).resolve() / "files")
+            self._made[whole] = _clone(f"{place}.context", whole, Path(scratch).resolve() / "files", self._report)
         root, commit = self._made[whole]
         folder = _confine(root, root / source.directory.lstrip("/"), f"{place}.context")
         if not folder.is_dir():
-            raise click.UsageError(f"{place}.context: the repository has no directory {source.directory!r}")
+            raise InvalidInput(f"{place}.context: the repository has no directory {source.directory!r}")
         name, inline = build.get("dockerfile") or "Dockerfile", build.get("dockerfile_inline")
         _confine(root, folder / ".dockerignore", f"{place}.context")
         dockerfile = None
@@ -104,24 +106,24 @@ class Clones:
             dockerfile = _confine(root, folder / name, f"{place}.dockerfile")
             _confine(root, Path(f"{dockerfile}.dockerignore"), f"{place}.dockerfile")
             if not dockerfile.is_file():
-                raise click.UsageError(f"{place}.dockerfile: the repository has no file {name!r} in the context")
+                raise InvalidInput(f"{place}.dockerfile: the repository has no file {name!r} in the context")
         context = read_context(folder, None if dockerfile is None else str(dockerfile), inline=inline)
         return context, f"{commit} {source.directory} {source.submodules} {source.lfs} {source.keeps_git}"
 
 
 def _confine(root: Path, path: Path, place: str) -> Path:
-    """Return `path` without links. Raises click.UsageError if it leads to files of this machine."""
+    """Return `path` without links. Raises InvalidInput if it leads to files of this machine."""
     try:
         found = path.resolve()
     except (OSError, RuntimeError, ValueError) as error:
-        raise click.UsageError(f"{place}: {path.name!r} is no valid path of the repository") from error
+        raise InvalidInput(f"{place}: {path.name!r} is no valid path of the repository") from error
     if not found.is_relative_to(root):
-        raise click.UsageError(f"{place}: {path.name!r} leads out of the repository")
+        raise InvalidInput(f"{place}: {path.name!r} leads out of the repository")
     return found
 
 
-def _clone(place: str, source: GitSource, folder: Path) -> tuple[Path, str]:
-    """Clone into the new `folder`, and return that with the hash of its commit. Raises click.ClickException."""
+def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple[Path, str]:
+    """Clone into the new `folder`, and return that with the hash of its commit. Raises DeployError."""
     # Imported here, so that projects without repositories do not wait for them.
     import trio
 
@@ -129,7 +131,7 @@ def _clone(place: str, source: GitSource, folder: Path) -> tuple[Path, str]:
     from runtime.user_urls import UserUrls
 
     async def show(line: str) -> None:
-        click.echo(line, err=True)
+        report(OutputLine(line))
 
     async def check_out() -> str:
         try:
@@ -142,7 +144,7 @@ def _clone(place: str, source: GitSource, folder: Path) -> tuple[Path, str]:
         repository = Repository(source.url, source.login, urls, personal=True)
         return (await repository.check_out_ref(source.ref, folder, show, extras)).hash
 
-    click.echo(f"cloning {source.url}", err=True)
+    report(CloneStarted(source.url))
     try:
         folder.mkdir()
         commit = run_interruptible(check_out)
@@ -150,7 +152,7 @@ def _clone(place: str, source: GitSource, folder: Path) -> tuple[Path, str]:
             (folder / ".git").rename(folder.with_name("git"))
     except ExtraFailed as error:
         way_out = f"to build without these files, add ?{error.extra}=false to the URL, before any #"
-        raise click.ClickException(f"{place}: {error}; {way_out}") from None
+        raise DeployError(f"{place}: {error}; {way_out}") from None
     except (CheckoutFailed, OSError) as error:
-        raise click.ClickException(f"{place}: {source.url}: {error}") from None
+        raise DeployError(f"{place}: {source.url}: {error}") from None
     return folder, commit

@@ -6,8 +6,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-import click
-
+from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.input_files import read
 
 _OVERRIDES = (
@@ -29,7 +28,7 @@ def find_default_files(environment: Mapping[str, str]) -> list[Path]:
     for folder in (Path.cwd(), *Path.cwd().parents):
         if found := find_files_in(folder):
             return found
-    raise click.UsageError(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
+    raise InvalidInput(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
 
 
 def find_files_in(folder: Path) -> list[Path]:
@@ -52,4 +51,4 @@ def resolve_stack(name: str) -> str:
         files = find_default_files(os.environ) if name == "." else [Path(name)]
         return load(files, read=read, environment=os.environ).name
     except ComposeError as error:
-        raise click.UsageError(str(error)) from None
+        raise InvalidInput(str(error)) from None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -20,11 +20,7 @@ class Connection(Protocol):
     @property
     def namespace(self) -> str | None: ...
 
-    @property
-    def output(self) -> str:
-        """How results are printed: ``table`` for people, or a format for programs."""
-
-    def in_namespace(self, namespace: str) -> Connection:
+    def in_namespace(self, namespace: str) -> Self:
         """Return the same connection for another namespace."""
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:

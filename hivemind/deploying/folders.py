@@ -10,7 +10,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
 import trio
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,9 +17,10 @@ from msgspec.structs import replace
 from api.views.stack import FOLDER_LABEL, LABEL
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
+from hivemind.deploying.conflict_choices import ConflictChoices
+from hivemind.deploying.errors import DeployError, InvalidInput
+from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.folder_archives import Write, index_folder, send_edits, upload
-from hivemind.deploying.orders import Orders
-from hivemind.terminal.remarks import print_remark, warn
 from runtime.portable_files import make_relative
 from runtime.volumes import archive
 from runtime.volumes.folder_plan import FolderIndex, SyncReport, is_within
@@ -42,7 +42,7 @@ class Edits(Struct, frozen=True):
     folder: Folder
     index: FolderIndex
     report: SyncReport
-    orders: Orders
+    choices: ConflictChoices
 
     @property
     def changes_files(self) -> bool:
@@ -54,12 +54,12 @@ class Edits(Struct, frozen=True):
         return not self.report.complete or any(is_within(path, [part]) for path in paths)
 
 
-def check_orders(project: Project, orders: Orders) -> None:
-    """Raise click.UsageError for a path that has nothing to do with a volume."""
-    for option, paths in (("--overwrite", orders.overwrite), ("--keep", orders.keep)):
+def check_choices(project: Project, choices: ConflictChoices) -> None:
+    """Raise InvalidInput for a path that has nothing to do with a volume."""
+    for option, paths in (("--overwrite", choices.overwrite), ("--keep", choices.keep)):
         for path in paths:
             if not any(_relate([path], folder) for folder in project.folders.values()):
-                raise click.UsageError(f"{option}: expected a path of the project that is in a volume, got {path}")
+                raise InvalidInput(f"{option}: expected a path of the project that is in a volume, got {path}")
 
 
 def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
@@ -77,7 +77,7 @@ def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
 
 
 async def compare_folders(
-    client: Client, project: Project, homes: Mapping[str, str | None], orders: Orders
+    client: Client, project: Project, homes: Mapping[str, str | None], choices: ConflictChoices, report: Report
 ) -> dict[str, Edits]:
     """Compare the folders that services mount with their volumes, and warn of what a deploy will not copy.
 
@@ -91,44 +91,49 @@ async def compare_folders(
     for name, folder in project.folders.items():
         if name not in mounted:
             continue
+        path = _show(folder.path)
         if folder.read_only and not folder.path.exists():
-            warn(
-                f"{_show(folder.path)} does not exist, so the services that mount it get a directory without its files"
-            )
+            text = f"{path} does not exist, so the services that mount it get a directory without its files"
+            report(DeployWarning(text))
         elif name not in homes and not folder.read_only and not _is_worth_copying(project, name):
-            warn(f"{_show(folder.path)} has no files, so its volume {name} begins with those that the image has there")
+            text = f"{path} has no files, so its volume {name} begins with those that the image has there"
+            report(DeployWarning(text))
         if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
             continue
         try:
             index = await trio.to_thread.run_sync(index_folder, folder)
-            index = replace(index, overwrite=_relate(orders.overwrite, folder), keep=_relate(orders.keep, folder))
-            found[name] = Edits(folder, index, await send_edits(client, name, folder, index, None), orders)
+            index = replace(index, overwrite=_relate(choices.overwrite, folder), keep=_relate(choices.keep, folder))
+            found[name] = Edits(folder, index, await send_edits(client, name, folder, index, None), choices)
         except (OSError, ApiError) as error:
-            warn(f"edits of {_show(folder.path)} are not copied: it cannot be compared with volume {name}: {error}")
+            report(DeployWarning(f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"))
             continue
         for warning in _describe_differences(name, found[name]):
-            warn(warning)
+            report(DeployWarning(warning))
     for name, mount in _list_mounts(project):
         is_global = (project.document["services"][name].get("deploy") or {}).get("mode") == "global"
         folder = project.folders[mount["source"]]
         if is_global and not folder.on_all_nodes and _has_files(folder):
-            warn(f"services.{name}: {_show(folder.path)} is a volume, whose files only one of the nodes gets")
+            report(
+                DeployWarning(
+                    f"services.{name}: {_show(folder.path)} is a volume, whose files only one of the nodes gets"
+                )
+            )
     return found
 
 
 def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
-    top, report = edits.folder.path, edits.report
-    if report.conflicts:
+    top, sync = edits.folder.path, edits.report
+    if sync.conflicts:
         yield (
             f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may have"
-            f" changed them: {_name_files(top, report.conflicts)}. To replace them by yours, run"
-            f" `{_make_command(edits.orders, '--overwrite', top, report.conflicts)}`; to copy only your other"
-            f" edits, run `{_make_command(edits.orders, '--keep', top, report.conflicts)}`"
+            f" changed them: {_name_files(top, sync.conflicts)}. To replace them by yours, run"
+            f" `{_make_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other"
+            f" edits, run `{_make_command(edits.choices, '--keep', top, sync.conflicts)}`"
         )
-    if report.left:
+    if sync.left:
         yield (
-            f"volume {name} still has files that are gone here: {_name_files(top, report.left)}. To delete them, run"
-            f" `{_make_command(edits.orders, '--overwrite', top, report.left)}`;"
+            f"volume {name} still has files that are gone here: {_name_files(top, sync.left)}. To delete them, run"
+            f" `{_make_command(edits.choices, '--overwrite', top, sync.left)}`;"
             " --keep in its place ends this warning"
         )
 
@@ -138,10 +143,10 @@ def _name_files(top: Path, paths: Sequence[str]) -> str:
     return ", ".join(_show(top / path) for path in paths[:_NAMED_FILES]) + more
 
 
-def _make_command(orders: Orders, option: str, top: Path, paths: Sequence[str]) -> str:
+def _make_command(choices: ConflictChoices, option: str, top: Path, paths: Sequence[str]) -> str:
     """Return the deploy with `option` for the files, or for the folder that has them all."""
     named = paths if len(paths) <= _NAMED_FILES else [os.path.commonpath(paths)]
-    return shlex.join([*orders.command, *(word for path in named for word in (option, _show(top / path)))])
+    return shlex.join([*choices.command, *(word for path in named for word in (option, _show(top / path)))])
 
 
 def _show(path: Path) -> str:
@@ -152,7 +157,7 @@ def _show(path: Path) -> str:
 
 
 def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
-    """Raise click.ClickException if conflicts would leave a service with old files that it only reads."""
+    """Raise DeployError if conflicts would leave a service with old files that it only reads."""
     for name, mount in _list_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
         if found is None or not found.report.conflicts or not found.touch(part):
@@ -160,9 +165,7 @@ def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
         is_inner_file = "" in found.folder.parts and (found.folder.path / part).is_file()
         if found.folder.read_only or (part and mount.get("read_only")) or is_inner_file:
             path = _show(found.folder.path / part)
-            raise click.ClickException(
-                f"{name} would not get your {path}: use --overwrite or --keep. Nothing was changed"
-            )
+            raise DeployError(f"{name} would not get your {path}: use --overwrite or --keep. Nothing was changed")
 
 
 def list_readers(project: Project, edits: Mapping[str, Edits]) -> set[str]:
@@ -183,31 +186,31 @@ def _list_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
                 yield name, mount
 
 
-async def copy_edits(client: Client, edits: Mapping[str, Edits]) -> None:
+async def copy_edits(client: Client, edits: Mapping[str, Edits], report: Report) -> None:
     """Copy the edits of the folders without conflicts.
 
     Raises:
         ClientError: a request failed.
-        click.ClickException: a file cannot be read, or a container has changed it since the comparison.
+        DeployError: a file cannot be read, or a container has changed it since the comparison.
     """
     for name, each in edits.items():
         if each.report.conflicts or each.report.up_to_date:
             continue
         if each.changes_files:
             files = _name_files(each.folder.path, [*each.report.copied, *each.report.removed])
-            print_remark(f"updating volume {name}: {files}")
+            report(Notice(f"updating volume {name}: {files}"))
         paths = each.report.copied if each.report.complete else each.index.entries
         try:
-            report = await send_edits(client, name, each.folder, each.index, paths)
+            sync = await send_edits(client, name, each.folder, each.index, paths)
         except OSError as error:
-            raise click.ClickException(f"{each.folder.path}: {error}") from error
-        if report.conflicts:
-            raise click.ClickException(next(_describe_differences(name, replace(each, report=report))))
-        if report.kept:
-            print_remark(f"volume {name}: {report.kept}")
+            raise DeployError(f"{each.folder.path}: {error}") from error
+        if sync.conflicts:
+            raise DeployError(next(_describe_differences(name, replace(each, report=sync))))
+        if sync.kept:
+            report(Notice(f"volume {name}: {sync.kept}"))
 
 
-async def fill_volumes(client: Client, project: Project, present: Mapping[str, str | None]) -> set[str]:
+async def fill_volumes(client: Client, project: Project, present: Mapping[str, str | None], report: Report) -> set[str]:
     """Give the volumes of `project.folders` that have no data yet their files. Returns their names.
 
     A new volume whose files did not arrive is deleted, so that the next deploy tries again. `present` has the node of
@@ -215,7 +218,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
 
     Raises:
         ClientError: a request failed.
-        click.ClickException: a file cannot be read.
+        DeployError: a file cannot be read.
     """
     homes, filled = dict(present), set()
     mounted = {mount["source"] for _, mount in _list_mounts(project)}
@@ -224,20 +227,20 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
             continue
         if name not in present and await _create_volume(client, project, name, folder):
             homes[name] = ALL_NODES
-        print_remark(_describe_copying(project, name, on_all_nodes=homes.get(name) == ALL_NODES))
+        report(Notice(_describe_copying(project, name, on_all_nodes=homes.get(name) == ALL_NODES)))
         try:
             if homes.get(name) == ALL_NODES:
                 index = await trio.to_thread.run_sync(index_folder, folder)
                 await send_edits(client, name, folder, index, index.entries)
             else:
-                homes[name] = await _fill(client, name, folder, node=_find_sibling_node(project, name, homes))
+                homes[name] = await _fill(client, name, folder, report, node=_find_sibling_node(project, name, homes))
         except BaseException as error:
             if name not in present:
                 # Runs of pipelines may delete no volume. One without data is filled by the next deploy, too.
                 with trio.move_on_after(_CLEANUP_S, shield=True), suppress(ApiError):
                     await client.post("/volumes/delete", {"name": name, "force": True})
             if isinstance(error, OSError):
-                raise click.ClickException(f"{folder.path}: {error}") from error
+                raise DeployError(f"{folder.path}: {error}") from error
             raise
         filled.add(name)
     return filled
@@ -332,7 +335,7 @@ def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | No
     return None
 
 
-async def _fill(client: Client, name: str, folder: Folder, *, node: str | None) -> str:
+async def _fill(client: Client, name: str, folder: Folder, report: Report, *, node: str | None) -> str:
     """Copy the files to a volume without data, and return its node."""
     is_whole = "" in folder.parts
 
@@ -350,5 +353,5 @@ async def _fill(client: Client, name: str, folder: Folder, *, node: str | None) 
     except (OSError, ApiError) as error:
         if not is_whole:
             raise
-        warn(f"later edits of {_show(folder.path)} may need --overwrite: {error}")
+        report(DeployWarning(f"later edits of {_show(folder.path)} may need --overwrite: {error}"))
     return str(answer["node_id"])

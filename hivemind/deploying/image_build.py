@@ -1,4 +1,4 @@
-"""Builds one image on a node, and shows its log."""
+"""Builds one image on a node, and reports its log."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-import click
-
+from hivemind.deploying.errors import DeployError
+from hivemind.deploying.events import OutputLine, Report
 from hivemind.exception_groups import first_error
 
 if TYPE_CHECKING:
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 
 async def run_build(
-    context: Context, images: Sequence[str], options: Mapping[str, Any], client: Client, *, quiet: bool = False
+    context: Context, images: Sequence[str], options: Mapping[str, Any], report: Report, client: Client
 ) -> str:
-    """Build an image, and print the log to standard error. Returns the digest.
+    """Build an image, and report its log. Returns the digest.
 
-    Raises click.ClickException if the build fails, and ClientError.
+    Raises DeployError if the build fails, and ClientError.
     """
     wanted = {name: value for name, value in options.items() if value}
     wanted["dockerfile"] = context.dockerfile
@@ -32,13 +32,13 @@ async def run_build(
             client.build_image(",".join(images), pieces, options=wanted) as answer,
         ):
             async for last in _read_events(answer):
-                if "log" in last and not quiet:
-                    click.echo(last["log"], err=True)
+                if "log" in last:
+                    report(OutputLine(last["log"]))
     except BaseException as error:
         # Ctrl-C arrives in a group, too.
         raise first_error(error) from None
     if "digest" not in last:
-        raise click.ClickException(f"{images[0]} was not built: {last.get('error', 'the answer ended early')}")
+        raise DeployError(f"{images[0]} was not built: {last.get('error', 'the answer ended early')}")
     return str(last["digest"])
 
 

@@ -4,13 +4,8 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-import click
-
-if TYPE_CHECKING:
-    pass
-
+from hivemind.deploying.errors import InvalidInput
 
 URLS = ("http://", "https://")
 
@@ -21,12 +16,12 @@ def read(file: Path) -> bytes:
 
 
 def download(url: str, option: str) -> bytes:
-    """Return the content at the `url` that `option` names. Raises click.UsageError."""
+    """Return the content at the `url` that `option` names. Raises InvalidInput."""
     import httpx2
 
     try:
         answer = httpx2.get(url, follow_redirects=True, timeout=30.0)
         answer.raise_for_status()
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
-        raise click.UsageError(f"{option}: {url}: {error}") from None
+        raise InvalidInput(f"{option}: {url}: {error}") from None
     return answer.content

@@ -7,9 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import click
-
 from api.formats.text_files import decode_file
+from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.input_files import URLS, download, read
 
 MANIFEST_ENDINGS = (".yaml", ".yml", ".json")
@@ -17,20 +16,20 @@ MANIFEST_ENDINGS = (".yaml", ".yml", ".json")
 
 @contextmanager
 def limit_files() -> Iterator[None]:
-    """Apply the size limits to all files of the block together. Raises click.UsageError."""
+    """Apply the size limits to all files of the block together. Raises InvalidInput."""
     from consensus.model.expansion import TooLarge, limit_document
 
     try:
         with limit_document("aliases and variables"):
             yield
     except TooLarge as error:
-        raise click.UsageError(f"the files have {error}") from None
+        raise InvalidInput(f"the files have {error}") from None
 
 
 def read_documents(given: str) -> Iterator[Any]:
     """Yield the YAML documents in a file or at a URL, or in the files of a directory by name.
 
-    Raises click.UsageError.
+    Raises InvalidInput.
     """
     file = Path(given)
     if file.is_dir():
@@ -39,7 +38,7 @@ def read_documents(given: str) -> Iterator[Any]:
                 yield from read_documents(str(each))
         return
     if file.name.lower() in ("kustomization", "kustomization.yaml", "kustomization.yml"):
-        raise click.UsageError(f"{file} is for kustomize: `kubectl kustomize {file.parent} | hivemind apply -f -`")
+        raise InvalidInput(f"{file} is for kustomize: `kubectl kustomize {file.parent} | hivemind apply -f -`")
     import yaml
 
     from api.formats import go_yaml
@@ -52,24 +51,24 @@ def read_documents(given: str) -> Iterator[Any]:
         bounded_yaml.check_spaces(text)
         documents = list(go_yaml.load_all(text))
     except OSError as error:
-        raise click.UsageError(f"{given}: {error.strerror}") from error
+        raise InvalidInput(f"{given}: {error.strerror}") from error
     except (TooLarge, bounded_yaml.MisleadingSpace) as error:
-        raise click.UsageError(f"{given}: {error}") from None
+        raise InvalidInput(f"{given}: {error}") from None
     except (yaml.YAMLError, ValueError) as error:
-        raise click.UsageError(f"{given} is neither YAML nor JSON: {error}") from None
+        raise InvalidInput(f"{given} is neither YAML nor JSON: {error}") from None
     for number, document in enumerate(documents, start=1):
         if document is not None and not isinstance(document, dict):
-            raise click.UsageError(f"{given}, document {number}: expected a mapping with `kind`")
+            raise InvalidInput(f"{given}, document {number}: expected a mapping with `kind`")
         if document is not None:
             _check_kind(document, given)
             yield document
 
 
 def _check_kind(document: dict[str, Any], file: str) -> None:
-    """Check that the file is a compose file. Raises click.UsageError for files of other commands."""
+    """Check that the file is a compose file. Raises InvalidInput for files of other commands."""
     for key, kind, command in (
         ("services", "a compose file", "stack deploy"),
         ("image", "the file of an app", "deploy"),
     ):
         if key in document and "kind" not in document:
-            raise click.UsageError(f"{file} is {kind}: `hivemind {command} -f {file}`")
+            raise InvalidInput(f"{file} is {kind}: `hivemind {command} -f {file}`")

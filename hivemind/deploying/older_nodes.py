@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from hivemind.client.errors import ApiError
-from hivemind.terminal.remarks import warn
+from hivemind.deploying.events import DeployWarning, Report
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -18,12 +18,11 @@ _NO_STAGES = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
 _NO_DECRYPTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
 
 
-def drop_decrypted(body: Mapping[str, Any], error: ApiError, *, quiet: bool = False) -> dict[str, Any] | None:
+def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:
     """Return `body` without the list of decrypted values if `error` says that the node does not know it; else None."""
     if "decrypted" not in body or not _NO_DECRYPTED.search(str(error)):
         return None
-    if not quiet:
-        warn("decrypted values are stored as plain text until the nodes are upgraded")
+    report(DeployWarning("decrypted values are stored as plain text until the nodes are upgraded"))
     return _drop(body, "decrypted")
 
 
@@ -37,7 +36,7 @@ def send_with_flag(send: Callable[..., T], name: str) -> T:
     return send()
 
 
-async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *, quiet: bool) -> Any:
+async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], report: Report) -> Any:
     """Send the deploy, and again without the newer fields if the node refuses them, which has changed nothing.
 
     Raises:
@@ -47,9 +46,9 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *
         return await client.put(path, body)
     except ApiError as error:
         if "stage" in body and _NO_STAGES.search(str(error)):
-            return await put_stack(client, path, _drop(body, "stage"), quiet=quiet)
-        if (plain := drop_decrypted(body, error, quiet=quiet)) is not None:
-            return await put_stack(client, path, plain, quiet=quiet)
+            return await put_stack(client, path, _drop(body, "stage"), report)
+        if (plain := drop_decrypted(body, error, report)) is not None:
+            return await put_stack(client, path, plain, report)
         if not _REFUSAL.search(str(error)):
             raise
     services, source = body["compose"]["services"], body["source"]
@@ -57,9 +56,9 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], *
     if source is not None:
         source = {**source, "files": {name: _drop(file, "access") for name, file in source["files"].items()}}
     answer = await client.put(path, {**body, "compose": {**body["compose"], "services": older}, "source": source})
-    for name in () if quiet else services:
+    for name in services:
         if older[name] != services[name]:
-            warn(f"services.{name}: its mounted files are read-only until the nodes are upgraded")
+            report(DeployWarning(f"services.{name}: its mounted files are read-only until the nodes are upgraded"))
     return answer
 
 

@@ -2,31 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
+from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.connection import Connection
+from hivemind.deploying.events import DeployWarning, Notice, Report, ignore
 from hivemind.deploying.older_nodes import put_stack
-from hivemind.deploying.orders import Orders
-from hivemind.deploying.outcome import Begun
 from hivemind.deploying.project_files import fetch_volumes
-from hivemind.terminal.remarks import print_remark, warn
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
     from hivemind.client._async.requests import AsyncRequests
 
 
+class PendingDeploy(Struct, frozen=True):
+    """The response to the first stage of a deploy, and the function that sends the last one."""
+
+    answer: dict[str, Any]
+    finish: Callable[[], dict[str, Any]] | None = None
+
+
 def deploy_project(
     connection: Connection,
     project: Project,
     source: dict[str, Any],
-    orders: Orders,
+    choices: ConflictChoices,
+    report: Report,
     *,
     whole: Project | None = None,
     prune: bool | None = None,
@@ -34,7 +42,7 @@ def deploy_project(
     build: bool | None = None,
     force_recreate: bool = False,
     in_stages: bool = True,
-) -> Begun:
+) -> PendingDeploy:
     """Build the images, copy the folders and deploy the services, without waiting.
 
     `whole` also has the services that were not chosen, on whose images others may build. `in_stages`: whether the
@@ -44,42 +52,50 @@ def deploy_project(
 
     own = connection.in_namespace(project.name)
     with ExitStack() as clones:
-        builds = [] if build is False else list_builds(whole or project, clones, project.document["services"])
+        builds = [] if build is False else list_builds(whole or project, clones, report, project.document["services"])
         pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
             # First see whether the stack can be deployed.
-            _put(connection, add_images(project, pending), prune=prune, dry_run=True, quiet=True)
-            build_all(own, pending)
+            _put(connection, add_images(project, pending), ignore, prune=prune, dry_run=True)
+            build_all(own, pending, report)
     project = add_images(project)
     mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
     if project.folders or any(mount["type"] == "bind" for mount in mounts):
         # First see whether the stack can be deployed, and say which services will wait for paths of the nodes.
-        _put(connection, project, prune=prune, dry_run=True, stage="first" if in_stages else None)
-    has_folders = project.folders or orders.overwrite or orders.keep
-    copied, readers = _update_folders(own, project, orders, dry_run=False) if has_folders else ({}, set())
-    answer = _put(connection, project, prune=prune, pull=pull, source=source, stage="first" if in_stages else None)
-    _note_differences(answer)
+        _put(connection, project, report, prune=prune, dry_run=True, stage="first" if in_stages else None)
+    has_folders = project.folders or choices.overwrite or choices.keep
+    copied, readers = _update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
+    answer = _put(
+        connection, project, report, prune=prune, pull=pull, source=source, stage="first" if in_stages else None
+    )
+    _note_differences(answer, report)
     outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
     if restarted := _add_folder_changes(answer, copied, outdated):
         own.ask(lambda client: _restart(client, restarted))
-    return Begun(answer, partial(_put, connection, project, prune=prune, source=source, stage="last", quiet=True))
+    return PendingDeploy(answer, partial(_put, connection, project, ignore, prune=prune, source=source, stage="last"))
 
 
 def plan_project(
-    connection: Connection, project: Project, orders: Orders, *, prune: bool | None, build: bool | None
+    connection: Connection,
+    project: Project,
+    choices: ConflictChoices,
+    report: Report,
+    *,
+    prune: bool | None,
+    build: bool | None,
 ) -> dict[str, Any]:
     """Return the answer that `deploy_project` would give, with the changed fields. Changes nothing."""
     from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
 
     own = connection.in_namespace(project.name)
     with ExitStack() as clones:
-        builds = [] if build is False else list_builds(project, clones)
+        builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated(own, builds, again=bool(build)))
-    answer = _put(connection, add_images(project, pending), prune=prune, dry_run=True)
+    answer = _put(connection, add_images(project, pending), report, prune=prune, dry_run=True)
     mark_unbuilt_images(answer)
-    _note_differences(answer)
+    _note_differences(answer, report)
     if project.folders:
-        _add_folder_changes(answer, *_update_folders(own, project, orders, dry_run=True))
+        _add_folder_changes(answer, *_update_folders(own, project, choices, report, dry_run=True))
     return answer
 
 
@@ -89,7 +105,7 @@ async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
 
 
 def _update_folders(
-    connection: Connection, project: Project, orders: Orders, *, dry_run: bool
+    connection: Connection, project: Project, choices: ConflictChoices, report: Report, *, dry_run: bool
 ) -> tuple[dict[str, str], set[str]]:
     """Bring the project's files to their volumes.
 
@@ -97,19 +113,19 @@ def _update_folders(
     """
     from hivemind.deploying import folders
 
-    folders.check_orders(project, orders)
+    folders.check_choices(project, choices)
     volumes = fetch_volumes(connection, project.name)
     homes = {each["name"]: folders.ALL_NODES if each["type"] == "folder" else each["node_id"] for each in volumes}
     # The cluster does not manage the files of other types.
     others = {volume["name"] for volume in volumes if volume["type"] not in ("local", "folder")}
     project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
-    edits = connection.run(lambda client: folders.compare_folders(client, project, homes, orders))
+    edits = connection.run(lambda client: folders.compare_folders(client, project, homes, choices, report))
     changes = {name: "update" for name, each in edits.items() if each.changes_files}
     if not dry_run:
         folders.refuse_stale_mounts(project, edits)
-        filled = connection.run(lambda client: folders.fill_volumes(client, project, homes))
+        filled = connection.run(lambda client: folders.fill_volumes(client, project, homes, report))
         changes |= {name: "update" if name in homes else "create" for name in filled}
-        connection.run(lambda client: folders.copy_edits(client, edits))
+        connection.run(lambda client: folders.copy_edits(client, edits, report))
     return changes, folders.list_readers(project, edits)
 
 
@@ -129,11 +145,11 @@ def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], rest
 def _put(
     connection: Connection,
     project: Project,
+    report: Report,
     *,
     prune: bool | None,
     pull: bool = False,
     dry_run: bool = False,
-    quiet: bool = False,
     source: dict[str, Any] | None = None,
     stage: str | None = None,
 ) -> dict[str, Any]:
@@ -142,17 +158,19 @@ def _put(
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= {} if stage is None else {"stage": stage}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
-    answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, quiet=quiet))
-    for warning in () if quiet else answer["warnings"]:
-        warn(warning)
+    answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, report))
+    for warning in answer["warnings"]:
+        report(DeployWarning(warning))
     return dict(answer)
 
 
-def _note_differences(answer: dict[str, Any]) -> None:
-    """Print, for a new stack, the differences from docker compose that hold for every file."""
+def _note_differences(answer: dict[str, Any], report: Report) -> None:
+    """Report, for a new stack, the differences from docker compose that hold for every file."""
     if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
-        print_remark(
-            "note: unlike under docker compose, services return after a power cut even without `restart`, a"
-            " restart makes new containers, so only files in volumes outlive it, and a new or changed service gets"
-            " the newest image of its tag"
+        report(
+            Notice(
+                "note: unlike under docker compose, services return after a power cut even without `restart`, a"
+                " restart makes new containers, so only files in volumes outlive it, and a new or changed service gets"
+                " the newest image of its tag"
+            )
         )

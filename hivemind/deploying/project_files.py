@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import find_default_files
 from hivemind.deploying.connection import Connection, fetch_all_rows
+from hivemind.deploying.errors import InvalidInput
+from hivemind.deploying.events import DeployWarning, Report
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
 
@@ -27,6 +27,7 @@ def read_project(
     env_files: Sequence[Path],
     connection: Connection | None = None,
     *,
+    report: Report,
     environment: Mapping[str, str] = os.environ,
     read_file: Callable[[Path], bytes] = read,
     keyring: Keyring | None = None,
@@ -36,7 +37,7 @@ def read_project(
 
     With `connection`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
     before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
-    Raises click.UsageError.
+    Raises InvalidInput.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
@@ -77,9 +78,9 @@ def read_project(
             project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
         )
     except ComposeError as error:
-        raise click.UsageError(str(error)) from None
+        raise InvalidInput(str(error)) from None
     for warning in project.warnings:
-        click.echo(f"warning: {warning}", err=True)
+        report(DeployWarning(warning))
     return project, source
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-import click
 from msgspec.structs import replace
+
+from hivemind.deploying.errors import InvalidInput
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
     """Return the project with only the services `names`, and `with_needed` those that they need.
 
-    Raises click.UsageError.
+    Raises InvalidInput.
     """
     services = project.document["services"]
     _require(services, names)
@@ -25,12 +26,12 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
 
 
 def scale_services(project: Project, numbers: Sequence[str]) -> Project:
-    """Return the project with the replicas in `numbers`, each as ``web=3``. Raises click.UsageError."""
+    """Return the project with the replicas in `numbers`, each as ``web=3``. Raises InvalidInput."""
     services = dict(project.document["services"])
     for text in numbers:
         name, _, number = text.partition("=")
         if not number.isdecimal():
-            raise click.UsageError(f"--scale: expected SERVICE=NUMBER, got {text!r}")
+            raise InvalidInput(f"--scale: expected SERVICE=NUMBER, got {text!r}")
         _require(services, [name])
         deploy = {**(services[name].get("deploy") or {}), "replicas": int(number)}
         services[name] = {**services[name], "deploy": deploy}
@@ -52,7 +53,7 @@ def list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[s
 def _require(services: Collection[str], names: Sequence[str]) -> None:
     for name in names:
         if name not in services:
-            raise click.UsageError(f"the files have no service {name!r}; there are: {', '.join(services)}")
+            raise InvalidInput(f"the files have no service {name!r}; there are: {', '.join(services)}")
 
 
 def _replace_services(project: Project, services: Mapping[str, Any]) -> Project:

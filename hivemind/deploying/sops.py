@@ -15,10 +15,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-import click
 from msgspec import Struct, field
 
 from consensus.model.secret_references import SHORTEST_NUMBER
+from hivemind.deploying.errors import InvalidInput
 
 KEY_VARIABLE = "SOPS_AGE_KEY"
 _FILE_VARIABLE = "SOPS_AGE_KEY_FILE"
@@ -62,17 +62,17 @@ class Keyring(Struct, frozen=True):
         return cls(read_keys, f"set {_FILE_VARIABLE} or {KEY_VARIABLE}")
 
     def open(self, path: Path, data: bytes) -> bytes:
-        """Return the contents `data` of the file `path`, decrypted if need be. Raises click.UsageError."""
+        """Return the contents `data` of the file `path`, decrypted if need be. Raises InvalidInput."""
         if b"ENC[AES256_GCM," not in data:
             return data
         try:
             return self._decrypt(path, data)
         except Undecryptable as error:
-            raise click.UsageError(f"{path} is encrypted by SOPS, and {error}") from None
+            raise InvalidInput(f"{path} is encrypted by SOPS, and {error}") from None
         except OSError as error:
-            raise click.UsageError(f"{_FILE_VARIABLE}: {error.filename}: {error.strerror}") from None
+            raise InvalidInput(f"{_FILE_VARIABLE}: {error.filename}: {error.strerror}") from None
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
-            raise click.UsageError(f"{path} is encrypted by SOPS, and damaged: try `sops decrypt` on it") from None
+            raise InvalidInput(f"{path} is encrypted by SOPS, and damaged: try `sops decrypt` on it") from None
 
     def _decrypt(self, path: Path, data: bytes) -> bytes:
         data = data.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n") if self._is_sealed(data) else data

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from hivemind.interruptible import run_interruptible
 from hivemind.peer.identity import Identity
-from hivemind.terminal.interruptible import run_interruptible
 from runtime.addresses.keepalived import Keepalived
 from runtime.addresses.remains import find_folder, remove_all
 from runtime.data_mounts.memory_folder import MemoryFolder

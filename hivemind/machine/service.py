@@ -12,10 +12,10 @@ from importlib.resources import files
 from pathlib import Path
 
 from hivemind.config import ConfigError, DaemonConfig, default_data_dir, load
+from hivemind.interruptible import run_interruptible
 from hivemind.machine.floating import release_addresses
 from hivemind.node import engine_memory
 from hivemind.observability.service_manager import LEAVING
-from hivemind.terminal.interruptible import run_interruptible
 from runtime.engine.docker_api import local_host
 from runtime.network.dns.standby_keeper import end_standby, socket_path
 

@@ -34,8 +34,8 @@ from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.replica.state_machine import StateMachine
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
-from hivemind.deploying.from_checkout.start import COMMAND
 from hivemind.deploying.sops import KEY_VARIABLE
+from hivemind.from_checkout.start import COMMAND
 from runtime.backoff import Backoff
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.stack_order import TRY_AGAIN, StackOrder

@@ -13,13 +13,13 @@ from consensus.model.network import Network
 from consensus.raft import offline
 from consensus.replica import snapshot
 from consensus.replica.restoring import restore_image
+from hivemind.interruptible import run_interruptible
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.first_steps import StartFromBackup
 from hivemind.lifecycle.founding import Founding, found_cluster
 from hivemind.peer.identity import Identity
 from hivemind.recovery import backup_file
 from hivemind.recovery.lacks import Lack, list_lost_with_identity, list_lost_with_nodes, list_unreadable
-from hivemind.terminal.interruptible import run_interruptible
 
 
 class Restoration(Struct, frozen=True, kw_only=True):

@@ -1,7 +1,6 @@
 """Prints for people and programs: tables, JSON, YAML, templates, progress and warnings.
 
 go_template.py    kubectl's ``-o go-template``: templates in Go's language, with the functions of kubectl
-interruptible.py  runs asynchronous work so that Ctrl-C ends it
 json_path.py      kubectl's ``-o jsonpath`` and ``-o custom-columns``
 printing.py       prints answers: tables for people, JSON and YAML for programs
 progress.py       progress on standard error: a bar on a terminal, otherwise a line for each change

@@ -108,7 +108,7 @@ OWN_CLOCK = {
     "hivemind/node/predecessors.py": "compares with the time of a file",
     "hivemind/observability/logs.py": "stamps the lines of this machine",
     "hivemind/recovery/restoring.py": "runs without a daemon",
-    **dict.fromkeys(("hivemind/cli/", "hivemind/deploying/", "hivemind/terminal/"), "a client"),
+    **dict.fromkeys(("hivemind/cli/", "hivemind/watching/", "hivemind/terminal/"), "a client"),
     **dict.fromkeys(("runtime/engine/", "runtime/gateway/", "runtime/agent.py"), "compares with the engine's times"),
     **dict.fromkeys(("runtime/node/vitals.py", "runtime/history/sampler.py"), "stamps measurements"),
     **dict.fromkeys(

@@ -34,8 +34,9 @@ from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.path_patterns import PathPatterns
 from hivemind.cli.inputs import spec_file
 from hivemind.deploying.charts import load_values
-from hivemind.deploying.from_checkout.formats import fill_in
+from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.manifests import limit_files, read_documents
+from hivemind.from_checkout.formats import fill_in
 from runtime.engine.base import ContainerSpec
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import InvalidSpec
@@ -96,7 +97,8 @@ def assert_refused(read: Callable[[], object]) -> None:
     tracemalloc.start()
     try:
         with pytest.raises(
-            (InvalidRequest, ChartError, TooLarge, click.UsageError), match=r"the limit of \d|\d+ \w+ \(the limit\)"
+            (InvalidRequest, ChartError, TooLarge, InvalidInput, click.UsageError),
+            match=r"the limit of \d|\d+ \w+ \(the limit\)",
         ):
             read()
         assert tracemalloc.get_traced_memory()[1] < MAX_PEAK_BYTES

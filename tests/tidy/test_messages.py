@@ -17,7 +17,7 @@ _CHOOSES_ADVICE = "chooses a hint for people by the words of engines and program
 EXCEPTIONS = {
     "consensus/model/older_messages.py": "the sentences of older nodes",
     "consensus/queries/alerts.py": "compares an alert with the text that it would have now, whatever the wording",
-    "hivemind/deploying/waits/diagnosis.py": _CHOOSES_ADVICE,
+    "hivemind/watching/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,
     "hivemind/cli/exits.py": "rewords the errors of requests, which are not stored",

@@ -106,5 +106,15 @@ def test_the_swallow_check_itself(code: str, swallowed: bool) -> None:
 def test_a_deploy_needs_no_running_command() -> None:
     """A node deploys pushes without the command line."""
     needs = re.compile(r"click\.(Context|get_current_context|pass_context)")
-    found = [place for place, line in lines("hivemind/deploying", "hivemind/terminal") if needs.search(line)]
+    packages = ("hivemind/from_checkout", "hivemind/watching", "hivemind/terminal")
+    found = [place for place, line in lines(*packages) if needs.search(line)]
+    assert not found, ", ".join(found)
+
+
+def test_the_deploy_library_neither_prints_nor_exits() -> None:
+    """An import rule keeps click away. These ways need no import of it."""
+    forbidden = re.compile(r"\b(print|exit|_exit|quit)\(|SystemExit|sys\.(stdout|stderr)|structlog|logging")
+    library = list(lines("hivemind/deploying"))
+    found = [place for place, line in library if forbidden.search(line)]
+    assert library, "the search finds no source"
     assert not found, ", ".join(found)

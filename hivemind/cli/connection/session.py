@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.link import Link, find_link, list_saved_nodes
 from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
-from hivemind.cli.exits import LIST_NAMESPACES
+from hivemind.cli.exits import LIST_NAMESPACES, translate_deploy_errors
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
 from hivemind.terminal.remarks import print_remark
@@ -177,7 +177,7 @@ class Session(Struct, frozen=True):
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
         """Call `work` with a client under trio, and return its result."""
-        from hivemind.terminal.interruptible import run_interruptible
+        from hivemind.interruptible import run_interruptible
 
         async def with_client() -> T:
             async with self.make_client(anonymous=anonymous) as client:
@@ -305,6 +305,8 @@ def pass_session(
         "--namespace", "-n", envvar="HIVEMIND_NAMESPACE", help=_NAMESPACE_HELP, shell_complete=_names_of_namespaces
     )
     @functools.wraps(command)
+    # Inside of the command, click adds its usage line to the error.
+    @translate_deploy_errors()
     def with_session(server: str, token: str | None, output: str, namespace: str | None, **rest: Any) -> Any:
         context, outer = click.get_current_context(), click.get_current_context().find_root().obj or {}
         chosen = {"server": server, "token": token, "output": output, "namespace": namespace}

@@ -388,7 +388,7 @@ def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
 def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
     import trio
 
-    from hivemind.terminal.interruptible import run_interruptible
+    from hivemind.interruptible import run_interruptible
 
     before: Sequence[Row] | None = None
     try:

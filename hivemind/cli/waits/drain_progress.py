@@ -14,9 +14,9 @@ from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError, Client
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.address import path_part
-from hivemind.deploying.waits.polling import look_until
 from hivemind.terminal.progress import show_bar
 from hivemind.terminal.remarks import Exit
+from hivemind.watching.polling import look_until
 
 App = tuple[str, str]
 """A namespace and a name."""

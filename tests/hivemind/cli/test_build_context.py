@@ -7,10 +7,10 @@ import os
 import tarfile
 from pathlib import Path
 
-import click
 import pytest
 
 from hivemind.deploying.build_context import Context, read_context
+from hivemind.deploying.errors import InvalidInput
 
 
 def _packed(context: Context) -> dict[str, tarfile.TarInfo]:
@@ -70,10 +70,10 @@ def test_the_fingerprint_follows_contents_and_not_times(folder: Path) -> None:
 
 
 def test_what_is_missing_is_named(folder: Path) -> None:
-    with pytest.raises(click.UsageError, match="there is no such Dockerfile"):
+    with pytest.raises(InvalidInput, match="there is no such Dockerfile"):
         read_context(folder, "Dockerfile.missing")
-    with pytest.raises(click.UsageError, match="expected the directory"):
+    with pytest.raises(InvalidInput, match="expected the directory"):
         read_context(folder / "nowhere")
     (folder / ".dockerignore").write_text("a\n!")
-    with pytest.raises(click.UsageError, match=r"\.dockerignore: expected a pattern"):
+    with pytest.raises(InvalidInput, match=r"\.dockerignore: expected a pattern"):
         read_context(folder)

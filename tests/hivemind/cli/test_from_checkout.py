@@ -7,13 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-import click
 import pytest
 
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.cli.connection.session import Session
-from hivemind.deploying.from_checkout.formats import deploy_files, detect_format, fill_in
-from hivemind.deploying.from_checkout.paths import LEADS_OUT, Checkout
+from hivemind.deploying.errors import DeployError
+from hivemind.from_checkout.formats import deploy_files, detect_format, fill_in
+from hivemind.from_checkout.paths import LEADS_OUT, Checkout
 from runtime.pipelines.stack_order import StackOrder
 
 OUTSIDE = {
@@ -99,7 +99,7 @@ def try_deploy(root: Path, case: str, **config) -> str:
     order = StackOrder(stack="shop", config=config, checkout=str(root), scratch="", variables={}, port=0, token="")
     try:
         deploy_files(Offline("", None, "table"), order)
-    except (click.ClickException, OSError) as error:
+    except (DeployError, OSError) as error:
         return str(error)
     except Sent:
         return "sent"
@@ -178,7 +178,7 @@ def test_a_variable_stays_one_text_and_unknown_ones_stay():
 _CONFINED = """
 import json, socket, subprocess, sys
 from pathlib import Path
-from hivemind.deploying.from_checkout import confinement
+from hivemind.from_checkout import confinement
 from tests.hivemind.cli.test_from_checkout import DEEP_CASES, try_deploy
 
 def attempt(work):

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 import hivemind
-from hivemind.terminal.interruptible import run_interruptible
+from hivemind.interruptible import run_interruptible
 
 
 class Finger:

@@ -228,7 +228,9 @@ def test_text_files_are_read_with_a_named_encoding() -> None:
     found = [
         f"{module}:{node.lineno}"
         for module, nodes in read_code("win32").items()
-        if module.startswith(("hivemind.cli", "hivemind.deploying", "hivemind.installation", "api."))
+        if module.startswith(
+            ("hivemind.cli", "hivemind.deploying", "hivemind.watching", "hivemind.installation", "api.")
+        )
         for node in nodes
         if isinstance(node, ast.Call) and getattr(node.func, "attr", "") in ("read_text", "write_text")
         if ast.unparse(node.func) != "formatter.write_text"

@@ -7,7 +7,6 @@ import string
 import subprocess
 from pathlib import Path
 
-import click
 import pyrage
 import pytest
 import yaml
@@ -17,8 +16,10 @@ from hypothesis import strategies as st
 from api.formats import go_yaml
 from api.formats.apply.decrypted import DecryptedValue, name_variables
 from hivemind.deploying.charts import load_values
+from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.project_files import read_project
 from hivemind.deploying.sops import Keyring
+from hivemind.watching.events import print_event
 from tests.support.sops import FILES, KEY, encrypt, run_sops
 
 COMPOSE = """
@@ -36,7 +37,9 @@ def project(tmp_path):
 
 
 def read(folder, environment=KEY):
-    return read_project("shop", [folder / "compose.yaml"], (), (), environment=environment)[0].document
+    return read_project("shop", [folder / "compose.yaml"], (), (), report=print_event, environment=environment)[
+        0
+    ].document
 
 
 @pytest.mark.parametrize("newline", [b"\n", b"\r\n"])
@@ -69,7 +72,7 @@ def test_a_chart_gets_the_values_and_the_log_hears_of_them():
 def test_no_file_is_deployed_without_its_key(project, name, environment, reason):
     for other in {".env", "app.env", "password.txt"} - {name}:
         (project / other).write_text("A=1")
-    with pytest.raises(click.UsageError, match=reason):
+    with pytest.raises(InvalidInput, match=reason):
         read(project, environment)
 
 
@@ -88,7 +91,7 @@ def test_a_damaged_file_is_refused_or_gives_the_same(name):
             data = b"".join([*lines[:i], changed, *lines[i + 1 :]])
             try:
                 opened = keyring.open(Path(name), data)
-            except click.UsageError:
+            except InvalidInput:
                 continue
             results |= {opened} - {data}
     assert len(results) == (0 if name.endswith(".ini") else 1)
@@ -192,7 +195,7 @@ def test_values_that_cannot_be_kept_secret_get_a_warning(tmp_path, capsys):
     encrypt(tmp_path / ".env", b"TOKEN=for-a-build\nFLAGS=--requirepass in-a-command\n")
     compose = b"services: {web: {build: {args: [TOKEN]}, command: redis $FLAGS, environment: {A: inline}}}"
     file = encrypt(tmp_path / "compose.yaml", compose, "--encrypted-regex", "environment")
-    project, _ = read_project("shop", [file], (), (), environment=KEY)
+    project, _ = read_project("shop", [file], (), (), report=print_event, environment=KEY)
     warnings = capsys.readouterr().err
     assert "TOKEN is part of a build" in warnings
     assert "compose.yaml: its decrypted values are not kept secret" in warnings

@@ -12,7 +12,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import click
 import pytest
 from click.testing import CliRunner
 
@@ -20,6 +19,8 @@ from api.formats.compose.loader.loading import load
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from hivemind.cli.main import cli
 from hivemind.deploying import builds
+from hivemind.deploying.errors import DeployError, InvalidInput
+from hivemind.watching.events import print_event
 from tests.support.git_server import GitServer, needs_lfs
 
 
@@ -41,7 +42,9 @@ def test_a_plan_shows_no_digest_for_an_image_that_is_not_built(tmp_path: Path) -
     (tmp_path / "compose.yaml").write_text("services: {web: {build: {dockerfile_inline: FROM scratch}}}")
     project = load([tmp_path / "compose.yaml"], name="shop")
     with ExitStack() as clones:
-        image = builds.add_images(project, builds.list_builds(project, clones)).document["services"]["web"]["image"]
+        image = builds.add_images(project, builds.list_builds(project, clones, print_event)).document["services"][
+            "web"
+        ]["image"]
     fields = [{"field": "image", "old": "shop-web", "new": image}, {"field": "user", "old": "1", "new": None}]
     builds.mark_unbuilt_images({"objects": [{"fields": fields}, {}]})
     assert [field["new"] for field in fields] == ["shop-web (to be built)", None]
@@ -57,7 +60,7 @@ class Builder:
         self.dockerfiles: dict[str, str] = {}
         self.count = 0
 
-    def record(self, context: Any, images: list[str], options: Any) -> str:
+    def record(self, context: Any, images: list[str], options: Any, report: Any) -> str:
         self.count += 1
         digest = hashlib.sha256(str(self.count).encode()).hexdigest()
         for name in map(tagged, images):
@@ -71,9 +74,9 @@ class Builder:
         (self.folder / "compose.yaml").write_text(json.dumps({"services": services}))
         session: Any = SimpleNamespace(run=lambda work: work())
         with ExitStack() as clones:
-            found = builds.list_builds(load([self.folder / "compose.yaml"], name="shop"), clones, only)
+            found = builds.list_builds(load([self.folder / "compose.yaml"], name="shop"), clones, print_event, only)
             pending = list(builds.find_outdated(session, found, again=again))
-            builds.build_all(session, pending)
+            builds.build_all(session, pending, print_event)
         return [build.service for build in pending]
 
 
@@ -137,7 +140,7 @@ def test_the_order_of_builds(builder: Builder) -> None:
     assert builder.deploy({name: inline(stages, target=name) for name in "hgf"}) == ["f", "g", "h"]
     own_name = {"web": {**inline("FROM nginx"), "image": "nginx"}}
     assert (builder.deploy(own_name), builder.deploy(own_name)) == (["web"], [])
-    with pytest.raises(click.UsageError, match="build on each other: i on shop-j:latest, j on shop-i:latest"):
+    with pytest.raises(InvalidInput, match="build on each other: i on shop-j:latest, j on shop-i:latest"):
         builder.deploy({"i": inline("FROM shop-j"), "j": inline("FROM shop-i")})
 
 
@@ -149,7 +152,7 @@ def test_named_contexts_replace_only_images(builder: Builder) -> None:
     builder.deploy({"app": inline(text.format("base", "$A"), additional_contexts={"base": "docker-image://b:1"})})
     assert builder.dockerfiles["shop-app"] == text.format("b:1", "b:1")
     for value, reason in (("../shared", "expected service:NAME"), ("service:none", "there is no service 'none'")):
-        with pytest.raises(click.UsageError, match=f"services.app.build.additional_contexts.base: {reason}"):
+        with pytest.raises(InvalidInput, match=f"services.app.build.additional_contexts.base: {reason}"):
             builder.deploy({"app": inline("FROM base", additional_contexts={"base": value})})
 
 
@@ -166,9 +169,9 @@ def test_a_repository_is_built_when_its_commit_changes(builder: Builder, git: Gi
     for ending in ("#v1:api", f"#{old}:/api/", f"#{old[:8]}:api", "?tag=v1&subdir=api"):
         builder.deploy({"api": {"build": git.url + ending}}, again=True)
         assert builder.files["shop-api"]["release"] == b"1\n", ending
-    with pytest.raises(click.ClickException, match="no valid login") as failure:
+    with pytest.raises(DeployError, match="no valid login") as failure:
         builder.deploy({"api": {"build": git.url.replace("//", "//ann:wrong@")}})
-    assert "wrong" not in failure.value.message
+    assert "wrong" not in str(failure.value)
 
 
 @pytest.mark.slow
@@ -183,10 +186,10 @@ def test_nothing_outside_of_a_clone_is_read(builder: Builder, git: GitServer, tm
         *({"context": f"{git.url}#:{folder}"} for folder in ("..", "out", "ignores")),
         *({"context": git.url, "dockerfile": name} for name in ("Linked", "../x", str(tmp_path / "Dockerfile"))),
     ):
-        with pytest.raises(click.UsageError, match="leads out of the repository"):
+        with pytest.raises(InvalidInput, match="leads out of the repository"):
             builder.deploy({"web": {"build": build}})
     for context in (f"file://{tmp_path}", f"{git.url}#--upload-pack=true", f"{git.url}?a=b", f"{git.url}.tar.gz"):
-        with pytest.raises(click.UsageError, match=r"services\.web\.build\.context: expected"):
+        with pytest.raises(InvalidInput, match=r"services\.web\.build\.context: expected"):
             builder.deploy({"web": {"build": context}})
 
 
@@ -215,6 +218,6 @@ def test_submodules_and_lfs_over_https_and_ssh(
             assert {"theme/style.css": b"red", "logo.png": b"picture"}.items() <= builder.files.pop("shop-web").items()
     git.add_submodule("theme", "../missing.git", "1" * 40)
     git.push("Lost", {})
-    with pytest.raises(click.ClickException, match=r"submodule 'theme': .*add \?submodules=false to the URL"):
+    with pytest.raises(DeployError, match=r"submodule 'theme': .*add \?submodules=false to the URL"):
         builder.deploy({"web": {"build": git.url}})
     assert builder.deploy({"web": {"build": f"{git.url}?submodules=false#main"}}) == ["web"]

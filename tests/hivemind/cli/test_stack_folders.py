@@ -8,13 +8,14 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-import click
 import pytest
 from msgspec import Struct
 
 from api.formats.compose.loader.loading import Folder, Project
 from hivemind.deploying.compose_files import find_default_files
+from hivemind.deploying.errors import DeployError
 from hivemind.deploying.folders import fill_volumes
+from hivemind.watching.events import print_event
 from runtime.volumes.archive import read_archive
 
 
@@ -60,7 +61,7 @@ async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
     project: Project, tmp_path: Path
 ) -> None:
     client: Any = FakeClient()
-    assert await fill_volumes(client, project, {"old": "n2", "a": "n2"}) == {"b"}
+    assert await fill_volumes(client, project, {"old": "n2", "a": "n2"}, print_event) == {"b"}
     assert client.requests == [("/volumes/create", "b")]
     assert client.nodes == ["n2"]
     (tmp_path / "copy").mkdir()
@@ -73,19 +74,19 @@ async def test_an_empty_folder_is_copied_for_the_user_who_owns_it(tmp_path: Path
     os.chown(tmp_path, owner := os.getuid() or 1000, -1)
     web = {"user": user.format(owner), "volumes": [{"type": "volume", "source": "a", "target": "/a"}]}
     project = Project(name="shop", document={"services": {"web": web}}, folders={"a": Folder(tmp_path)})
-    assert await fill_volumes(FakeClient(), project, {}) == filled
+    assert await fill_volumes(FakeClient(), project, {}, print_event) == filled
 
 
 async def test_a_copy_says_which_services_are_tied_to_its_node(project: Project, capsys: Any) -> None:
     client: Any = FakeClient()
-    await fill_volumes(client, project, {"a": "n2"})
+    await fill_volumes(client, project, {"a": "n2"}, print_event)
     assert "to volume b; all replicas of web will run on the volume's node" in capsys.readouterr().err
 
 
 async def test_a_volume_without_its_files_is_deleted(project: Project) -> None:
     client: Any = FakeClient(full=True)
     with pytest.raises(ValueError, match="the disk is full"):
-        await fill_volumes(client, project, {})
+        await fill_volumes(client, project, {}, print_event)
     assert client.requests == [("/volumes/create", "a"), ("/volumes/delete", "a")]
 
 
@@ -95,8 +96,8 @@ async def test_a_folder_that_cannot_be_read_is_named(project: Project, monkeypat
 
     monkeypatch.setattr("runtime.volumes.archive.write_archive", refuse)
     client: Any = FakeClient()
-    with pytest.raises(click.ClickException, match=r"a: .*Permission denied: .*a/sub"):
-        await fill_volumes(client, project, {})
+    with pytest.raises(DeployError, match=r"a: .*Permission denied: .*a/sub"):
+        await fill_volumes(client, project, {}, print_event)
     assert client.requests[-1] == ("/volumes/delete", "a")
 
 

@@ -14,6 +14,7 @@ from api.formats.compose.files import FileAccess
 from hivemind.client.errors import ApiError
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.project_files import read_project
+from hivemind.watching.events import print_event
 from tests.support.cluster import Cluster
 from tests.support.released import RELEASES, released_program, unpack_release
 
@@ -78,9 +79,9 @@ def write_project(folder, volumes, mode=0o644):
 
 async def deploy(node, file):
     """Return the number of requests."""
-    project, source = read_project(None, [file], (), ())
+    project, source = read_project(None, [file], (), (), report=print_event)
     node.bodies.clear()
-    await put_stack(node, "/stacks/shop", {"compose": project.document, "source": source}, quiet=False)
+    await put_stack(node, "/stacks/shop", {"compose": project.document, "source": source}, print_event)
     return len(node.bodies)
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import click
 import pytest
 
 from api.formats.compose.loader.loading import Project
+from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.services import scale_services, select_services
 
 SERVICES = {
@@ -20,7 +20,7 @@ PROJECT = Project(name="shop", document={"name": "shop", "services": SERVICES})
 def test_some_services_with_what_they_need() -> None:
     assert list(select_services(PROJECT, ["web"], with_needed=True).document["services"]) == ["web", "api", "vpn"]
     assert list(select_services(PROJECT, ["web", "db"], with_needed=False).document["services"]) == ["web", "db"]
-    with pytest.raises(click.UsageError, match="no service 'ui'; there are: web, api, vpn, db"):
+    with pytest.raises(InvalidInput, match="no service 'ui'; there are: web, api, vpn, db"):
         select_services(PROJECT, ["ui"], with_needed=True)
 
 
@@ -30,5 +30,5 @@ def test_the_number_of_replicas() -> None:
     assert services["db"]["deploy"] == {"replicas": 0}
     assert "deploy" not in SERVICES["db"]
     for wrong in ("api", "api=x", "ui=1"):
-        with pytest.raises(click.UsageError):
+        with pytest.raises(InvalidInput):
             scale_services(PROJECT, [wrong])

@@ -11,8 +11,8 @@ import trio
 import yaml
 
 from hivemind.dashboard import static_files
-from hivemind.deploying.changes import CREDENTIAL
 from hivemind.terminal.remarks import Exit
+from hivemind.watching.changes import CREDENTIAL
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 

@@ -53,8 +53,8 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
         return
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
-        from hivemind.deploying.changes import warn_of_new_app
-        from hivemind.deploying.waits.app_progress import wait_for_replicas
+        from hivemind.watching.app_progress import wait_for_replicas
+        from hivemind.watching.changes import warn_of_new_app
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
         warn_of_new_app(session, body["name"])

@@ -23,8 +23,8 @@ from hivemind.cli.templates.logs import log_options, print_logs
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.waits.run_progress import get_newest_run, wait_for_run
 from hivemind.terminal.printing import print_warnings, show
+from hivemind.watching.run_progress import get_newest_run, wait_for_run
 
 if TYPE_CHECKING:
     pass

@@ -319,7 +319,7 @@ def _fetch_newest_run(session: Session, name: str) -> str:
 
 def _print_log(session: Session, name: str, run_id: str, *, follow: bool, to_stderr: bool = False) -> str:
     """Return why the run has failed; "" if it has not."""
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     async def work(client: Client) -> str:
         offset, attempt, waits_for, reason = 0, 0, "", ""

@@ -75,7 +75,7 @@ def _resize(
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
     def wait() -> None:
-        from hivemind.deploying.waits.app_progress import wait_for_replicas
+        from hivemind.watching.app_progress import wait_for_replicas
 
         for name in changed:
             wait_for_replicas(session, name, timeout_s)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.interruptible import list_ending_signals
+from hivemind.interruptible import list_ending_signals
 from hivemind.terminal.remarks import Exit
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def _heed_signals() -> None:
 
 async def _wait_for_start(client: Client, name: str) -> str:
     """Return the id of the app's container, once it runs or has ended. Prints what it waits for."""
-    from hivemind.deploying.waits.polling import look_on_events
+    from hivemind.watching.polling import look_on_events
 
     container: dict[str, Any] = {}
     said = ""
@@ -112,7 +112,7 @@ def _follow(session: Session, container: str) -> int:
         return Exit.INTERRUPTED
 
     async def ended(client: Client) -> dict[str, Any]:
-        from hivemind.deploying.waits.polling import look_until
+        from hivemind.watching.polling import look_until
 
         state: dict[str, Any] = {}
 

@@ -127,7 +127,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     answer = print_warnings(session.output, send_with_flag(put, "pull") if pulls else put())
     outcome = "being updated"
     if not detach:
-        from hivemind.deploying.waits.deployment_progress import wait_for_deployment
+        from hivemind.watching.deployment_progress import wait_for_deployment
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
         is_unchanged = _fetch_present(session, body["name"]) == before
@@ -249,12 +249,12 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
 
     answer = print_warnings(session.output, session.ask(work))
     if not detach and (started := answer.get("deployment_id")):
-        from hivemind.deploying.waits.deployment_progress import wait_for_deployment
+        from hivemind.watching.deployment_progress import wait_for_deployment
 
         answer = {**answer, "message": wait_for_deployment(session, started, timeout)}
     elif not detach:
-        from hivemind.deploying.waits.app_progress import wait_for_replicas
-        from hivemind.deploying.waits.rollout_progress import wait_for_undo
+        from hivemind.watching.app_progress import wait_for_replicas
+        from hivemind.watching.rollout_progress import wait_for_undo
 
         wait_for_undo(session, answer["id"], timeout)
         wait_for_replicas(session, name, timeout)

@@ -64,7 +64,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
 async def _wait_for_join(client: Client, token_id: str) -> str:
     """Return the name of the node that joined with the token."""
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     nodes: list[str] = []
 

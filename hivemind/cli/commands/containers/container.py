@@ -16,9 +16,9 @@ from hivemind.cli.templates.verbs import SEVERAL, add_request
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.waits.diagnosis import list_notes
 from hivemind.terminal.printing import show
 from hivemind.terminal.readable import format_ports
+from hivemind.watching.diagnosis import list_notes
 
 _COLUMNS = {
     "ID": "id",

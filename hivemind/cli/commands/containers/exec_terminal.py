@@ -13,7 +13,7 @@ import trio
 from hivemind.cli.connection.session import Session
 from hivemind.client import ServerUnreachable
 from hivemind.client.exec import Ended, ExecSession, TerminalSize, open_exec
-from hivemind.terminal.interruptible import list_ending_signals, run_interruptible
+from hivemind.interruptible import list_ending_signals, run_interruptible
 from hivemind.terminal.raw_streams import open_streams, read_input, watch_size
 
 KILLED = 128

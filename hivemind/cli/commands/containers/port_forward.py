@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
-from hivemind.terminal.interruptible import run_interruptible
+from hivemind.interruptible import run_interruptible
 
 if TYPE_CHECKING:
     import trio

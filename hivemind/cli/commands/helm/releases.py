@@ -20,7 +20,6 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.logs import print_logs
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.deploying.changes import show_changes
 from hivemind.deploying.charts import (
     describe_decrypted,
     fetch_release,
@@ -31,9 +30,11 @@ from hivemind.deploying.charts import (
 )
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.sops import Keyring
-from hivemind.deploying.waits.release_progress import follow, wait_for_apps
 from hivemind.terminal.printing import format_yaml, show
 from hivemind.terminal.remarks import Exit
+from hivemind.watching.changes import show_changes
+from hivemind.watching.events import print_event
+from hivemind.watching.release_progress import follow, wait_for_apps
 
 if TYPE_CHECKING:
     pass
@@ -115,7 +116,7 @@ def install(session: Session, names: Sequence[str], generate_name: bool, **optio
 
 def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -> None:
     body = {"name": name, "namespace": session.namespace or "default", **_make_body(chart, options)}
-    _finish(session, send(session, "POST", "/helm/releases", body), options)
+    _finish(session, send(session, "POST", "/helm/releases", body, report=print_event), options)
 
 
 @helm.command(cls=GoFlags)
@@ -150,7 +151,11 @@ def upgrade(
         "reuse_values": reuse_values and not reset_values,
         "reset_values": reset_values,
     }
-    _finish(session, send(session, "PUT", make_release_path(name), body, namespace=session.namespace), options)
+    _finish(
+        session,
+        send(session, "PUT", make_release_path(name), body, report=print_event, namespace=session.namespace),
+        options,
+    )
 
 
 def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
@@ -448,7 +453,7 @@ def _render_template(
         "values": collect_values(options, keyring),
         "skip_schema_validation": options["skip_schema_validation"],
     }
-    return send(session, "POST", "/helm/templates", body)
+    return send(session, "POST", "/helm/templates", body, report=print_event)
 
 
 def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
@@ -501,7 +506,7 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
 
 
 def _undo(session: Session, answer: dict[str, Any]) -> None:
-    from hivemind.deploying.waits.deployment_progress import undo_deployment
+    from hivemind.watching.deployment_progress import undo_deployment
 
     for change in answer["objects"]:
         if change.get("deployment_id"):

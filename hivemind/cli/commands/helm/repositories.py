@@ -21,6 +21,7 @@ from hivemind.cli.templates.verbs import add_list
 from hivemind.client.address import path_part
 from hivemind.deploying.charts import make_source, pack_chart, send
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.errors import InvalidInput
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import Exit
 
@@ -257,8 +258,8 @@ def lint(
             }
             body |= {"values": values, "skip_schema_validation": skips}
             send(session, "POST", "/helm/templates", body)
-        except click.UsageError as error:
-            problems.append(("ERROR", error.message))
+        except (click.UsageError, InvalidInput) as error:
+            problems.append(("ERROR", str(error)))
         except ApiError as error:
             if error.status != 400:
                 raise

@@ -15,9 +15,9 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
-from hivemind.deploying.waits.diagnosis import describe_alert
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import Exit
+from hivemind.watching.diagnosis import describe_alert
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

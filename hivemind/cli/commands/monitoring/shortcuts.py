@@ -89,7 +89,7 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.deploying.waits.run_progress import get_newest_run
+        from hivemind.watching.run_progress import get_newest_run
 
         return LogSource(("jobs", name, "runs", get_newest_run(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")

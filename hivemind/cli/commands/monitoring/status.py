@@ -60,7 +60,7 @@ def status(session: Session) -> None:
 
 
 def _print_alerts(session: Session) -> None:
-    from hivemind.deploying.waits.diagnosis import describe_alert
+    from hivemind.watching.diagnosis import describe_alert
 
     try:
         alerts = fetch_all_rows(session, "/alerts", "alerts")
@@ -102,12 +102,12 @@ def wait(
     if selector is not None:
         app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
-        from hivemind.deploying.waits.run_progress import wait_for_newest
+        from hivemind.watching.run_progress import wait_for_newest
 
         for name in app:
             wait_for_newest(session, name, 300.0 if timeout is None else timeout)
     elif app:
-        from hivemind.deploying.waits.app_progress import wait_for_replicas
+        from hivemind.watching.app_progress import wait_for_replicas
 
         for name in [_resolve_app(session, each) for each in app]:
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
@@ -133,7 +133,7 @@ def _resolve_app(session: Session, name: str) -> str:
 
 def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
     from hivemind.client import Client
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     async def ask_health(client: Client) -> Response:
         try:

@@ -11,9 +11,9 @@ from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client import Client
 from hivemind.client.address import path_part
-from hivemind.deploying.waits.polling import look_until
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import explain_interrupt
+from hivemind.watching.polling import look_until
 
 _COLUMNS = {
     "ADDRESS": "address",

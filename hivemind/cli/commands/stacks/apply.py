@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.deploying.changes import show_changes, wait_for
 from hivemind.deploying.manifests import limit_files, read_documents
+from hivemind.watching.changes import show_changes, wait_for
 
 _FILES = click.option(
     "--file",

@@ -18,12 +18,13 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
-from hivemind.deploying.changes import show_changes
 from hivemind.deploying.older_nodes import send_with_flag
-from hivemind.deploying.outcome import Begun, Watch, conclude_or_exit
+from hivemind.deploying.project import PendingDeploy
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import print_remark, warn, warn_only_once
 from hivemind.terminal.table import escape_controls
+from hivemind.watching.changes import show_changes
+from hivemind.watching.outcome import Watch, conclude_or_exit
 
 _FETCH_S = 660.0
 """Any request may have to fetch a repository first, for which nodes give git ten minutes."""
@@ -130,7 +131,7 @@ def upgrade(session: Session, stack: str, retry: bool, dry_run: bool, detach: bo
             outcome = "is being upgraded" if detach else "is upgraded"
             if not detach:
                 watch = Watch(replace(session, namespace=stack), stack, timeout, is_attended=True)
-                answer = conclude_or_exit(watch, Begun(answer))
+                answer = conclude_or_exit(watch, PendingDeploy(answer))
     if session.output == "table":
         _print(f"Stack {stack} {outcome}.")
     else:
@@ -252,7 +253,7 @@ def install(
         answer = print_warnings(session.output, send(body | {"stage": None if detach else "first"}))
         if not detach:
             watch = Watch(replace(session, namespace=plan["name"]), plan["name"], timeout, is_attended=True)
-            answer = conclude_or_exit(watch, Begun(answer, partial(send, body | {"stage": "last"})))
+            answer = conclude_or_exit(watch, PendingDeploy(answer, partial(send, body | {"stage": "last"})))
     _show_result(session, answer, has_waited=not detach)
 
 

@@ -18,10 +18,10 @@ from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import list_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.changes import show_changes, wait_for
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark, warn
+from hivemind.watching.changes import show_changes, wait_for
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

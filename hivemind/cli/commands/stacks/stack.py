@@ -19,16 +19,17 @@ from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, 
 from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
 from hivemind.client.address import path_part
-from hivemind.deploying.changes import show_changes, wait_for
 from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.orders import Orders, make_deploy_command
-from hivemind.deploying.outcome import Watch, conclude_or_exit
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import read_project
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import warn
 from hivemind.terminal.survival import print_survival
+from hivemind.watching.changes import show_changes, wait_for
+from hivemind.watching.events import print_event
+from hivemind.watching.outcome import Watch, conclude_or_exit
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -148,15 +149,16 @@ def deploy(
 
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
-    project, source = read_project(name, files, profiles, env_files, session)
+    project, source = read_project(name, files, profiles, env_files, session, report=print_event)
     project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
-    begun = deploy_project(
+    pending = deploy_project(
         session,
         project,
         source,
-        Orders(make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep),
+        ConflictChoices(make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep),
+        print_event,
         whole=whole,
         prune=prune,
         pull=pull == "always",
@@ -165,7 +167,7 @@ def deploy(
         in_stages=not detach,
     )
     watch = Watch(replace(session, namespace=project.name), project.name, timeout, is_attended=True)
-    show_changes(session, begun.answer if detach else conclude_or_exit(watch, begun))
+    show_changes(session, pending.answer if detach else conclude_or_exit(watch, pending))
 
 
 for command in (run, previews, git.history, git.rollback, git.detach):
@@ -189,7 +191,7 @@ def config(
     quiet: bool,
 ) -> None:
     """Print the project as a deploy reads it: with variables, overrides and defaults filled in."""
-    document = read_project(name, files, profiles, env_files)[0].document
+    document = read_project(name, files, profiles, env_files, report=print_event)[0].document
     if services or images:
         found = document["services"]
         for text in found if services else [each["image"] for each in found.values() if each.get("image")]:
@@ -213,9 +215,9 @@ def diff(
     build: bool | None,
 ) -> None:
     """Show what a deploy would change in what runs, with the old and new values of fields."""
-    project, _ = read_project(name, files, profiles, env_files, session)
-    orders = Orders(make_deploy_command(name, files, profiles, env_files, prune=prune))
-    show_changes(session, plan_project(session, project, orders, prune=prune, build=build))
+    project, _ = read_project(name, files, profiles, env_files, session, report=print_event)
+    choices = ConflictChoices(make_deploy_command(name, files, profiles, env_files, prune=prune))
+    show_changes(session, plan_project(session, project, choices, print_event, prune=prune, build=build))
 
 
 @stack.command()

@@ -229,7 +229,7 @@ def verify(session: Session, name: str) -> None:
 
 async def _wait_for_result(client: AsyncRequests, path: str, field: str, number: int, noun: str) -> dict[str, Any]:
     """Return the schedule's result in `field` once run `number` has ended. Raises ClickException if it has failed."""
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     result: dict[str, Any] = {}
 

@@ -107,7 +107,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
 
 async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row | None:
     """Return the volume once the order is carried out or has lapsed; None if that takes longer than `timeout_s`."""
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     result: Row | None = None
 

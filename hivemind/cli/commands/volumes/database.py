@@ -122,7 +122,7 @@ def _fetch_app(session: Session, name: str) -> Row:
 
 
 def _wait_for_server(session: Session, name: str) -> None:
-    from hivemind.deploying.waits.app_progress import wait_for_replicas
+    from hivemind.watching.app_progress import wait_for_replicas
 
     wait_for_replicas(session, name, _START_S)
 
@@ -258,7 +258,7 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
 
 async def _follow_upgrade(client: Client, name: str, upgrade_id: str) -> Row:
     """Print each stage of an upgrade, and return the upgrade at its end. Raises click.ClickException."""
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     seen: Row = {}
 

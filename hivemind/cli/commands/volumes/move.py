@@ -73,7 +73,7 @@ async def _show_progress(client: Client, path: str) -> None:
     """Print each step of the volume's move."""
     import trio
 
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     shown = ""
 

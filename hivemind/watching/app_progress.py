@@ -14,12 +14,12 @@ from msgspec import Struct
 from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS, FindingKind
 from hivemind.client import Client
 from hivemind.client.address import path_part
-from hivemind.deploying.connection import Connection
-from hivemind.deploying.waits.diagnosis import SERVING, explain, has_finding, is_failing
-from hivemind.deploying.waits.polling import Undecided, look_on_events
-from hivemind.deploying.waits.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt, warn
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.diagnosis import SERVING, explain, has_finding, is_failing
+from hivemind.watching.polling import Undecided, look_on_events
+from hivemind.watching.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 
 _PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run until it counts as started. Programs that fail mostly end at once, of which the cluster
@@ -70,7 +70,12 @@ class _CrashWatch:
 
 
 def wait_for_replicas(
-    connection: Connection, name: str, timeout_s: float, *, accepts_rollback: bool = False, is_deploy: bool = False
+    connection: OutputConnection,
+    name: str,
+    timeout_s: float,
+    *,
+    accepts_rollback: bool = False,
+    is_deploy: bool = False,
 ) -> None:
     """Return when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
 

@@ -1,4 +1,4 @@
-"""What a user has said about the conflicts between a project's folders and their volumes."""
+"""How the user resolves conflicts between a project's folders and their volumes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec import Struct
 
 
-class Orders(Struct, frozen=True):
+class ConflictChoices(Struct, frozen=True):
     """The local paths of ``--overwrite`` and ``--keep``.
 
     Attributes:

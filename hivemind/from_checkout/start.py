@@ -9,7 +9,7 @@ from pathlib import Path
 COMMAND = (sys.executable, "-I", "-u", "-X", "utf8", __file__)
 
 if __name__ == "__main__":
-    sys.path.insert(0, str(Path(__file__).parents[3]))
-    from hivemind.deploying.from_checkout.main import main
+    sys.path.insert(0, str(Path(__file__).parents[2]))
+    from hivemind.from_checkout.main import main
 
     main()

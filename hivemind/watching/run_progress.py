@@ -34,7 +34,7 @@ def wait_for_newest(connection: Connection, name: str, timeout_s: float) -> None
 
 def wait_for_run(connection: Connection, name: str, run_id: str, timeout_s: float = math.inf) -> None:
     """Wait for a run of the job `name`. Raises click.ClickException if it fails or takes longer."""
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     async def work(client: Client) -> dict[str, Any]:
         run: dict[str, Any] = {"finished_at": None}

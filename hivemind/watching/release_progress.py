@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.client.address import path_part
-from hivemind.deploying.changes import wait_for
-from hivemind.deploying.connection import Connection
 from hivemind.terminal.remarks import Exit
+from hivemind.watching.changes import wait_for
+from hivemind.watching.connection import OutputConnection
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _UNDER_WAY = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
 
 
-def follow(connection: Connection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
+def follow(connection: OutputConnection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
     """Return the release when no hooks run any more; None if it is gone. With `exits`, exits 1 if the change failed.
 
     The node that carries out the change limits the time.
@@ -36,7 +36,7 @@ def follow(connection: Connection, name: str, *, exits: bool = True) -> dict[str
 
 
 async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] | None:
-    from hivemind.deploying.waits.polling import look_until
+    from hivemind.watching.polling import look_until
 
     known = True
 
@@ -55,7 +55,7 @@ async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] |
     return dict((await client.request("GET", path, params={"namespace": namespace})).data)
 
 
-def wait_for_apps(connection: Connection, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
+def wait_for_apps(connection: OutputConnection, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
     """Return when all apps among `changes` are ready. Exits 1 if one fails, or after `timeout_s` for one."""
     for change in changes:
         wait_for(connection, change, timeout_s)

@@ -12,25 +12,20 @@ from msgspec import Struct
 
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.changes import wait_for
-from hivemind.deploying.connection import Connection
-from hivemind.deploying.waits.deployment_progress import undo_deployment
-from hivemind.deploying.waits.polling import Undecided
-from hivemind.deploying.waits.rollout_progress import wait_for_rollout
-from hivemind.deploying.waits.run_progress import wait_for_newest
+from hivemind.deploying.errors import DeployError
+from hivemind.deploying.project import PendingDeploy
 from hivemind.terminal.remarks import Exit, print_remark, warn
+from hivemind.watching.changes import wait_for
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.deployment_progress import undo_deployment
+from hivemind.watching.polling import Undecided
+from hivemind.watching.rollout_progress import wait_for_rollout
+from hivemind.watching.run_progress import wait_for_newest
 
 Answer = dict[str, Any]
 
 
-class Begun(Struct, frozen=True):
-    """The answer to the first stage of a deploy, and the function that sends the last one."""
-
-    answer: Answer
-    finish: Callable[[], Answer] | None = None
-
-
-class Failed(click.ClickException):
+class Failed(DeployError):
     """Apps or jobs of a deploy have failed. The waits have printed the details."""
 
     def __init__(self, reasons: dict[str, str]) -> None:
@@ -48,12 +43,12 @@ class Watch(Struct, frozen=True):
             as failed, and rollouts have only the deadlines of their strategies.
     """
 
-    connection: Connection
+    connection: OutputConnection
     stack: str
     timeout_s: float
     is_attended: bool
 
-    def conclude(self, begun: Begun) -> Answer:
+    def conclude(self, pending: PendingDeploy) -> Answer:
         """Return the answer with the changes of both stages, once all apps are healthy.
 
         Raises:
@@ -61,11 +56,11 @@ class Watch(Struct, frozen=True):
             ClientError: a request has failed.
             SystemExit: an attended deploy is undecided, and goes on.
         """
-        first = answer = begun.answer
+        first = answer = pending.answer
         try:
             self.wait(first["objects"])
-            if first.get("deferred") and begun.finish is not None:
-                last = self._finish(begun.finish, first)
+            if first.get("deferred") and pending.finish is not None:
+                last = self._finish(pending.finish, first)
                 answer = {**first, "objects": add_deferred(first), "deferred": []}
                 self.wait([each for each in last["objects"] if each["change"] != "none"])
         except Failed as failure:
@@ -162,10 +157,10 @@ class Watch(Struct, frozen=True):
             print_remark(f"note: this waits until all services are healthy: {rest}. {ways}.")
 
 
-def conclude_or_exit(watch: Watch, begun: Begun) -> Answer:
+def conclude_or_exit(watch: Watch, pending: PendingDeploy) -> Answer:
     """As `Watch.conclude`, for a command: the waits have said what has failed."""
     try:
-        return watch.conclude(begun)
+        return watch.conclude(pending)
     except Failed:
         sys.exit(Exit.GENERAL)
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from hivemind import own_packages
-from hivemind.deploying.from_checkout.paths import LEADS_OUT
+from hivemind.from_checkout.paths import LEADS_OUT
 
 _OPENING = frozenset({"open", "os.listdir", "os.scandir"})
 _STARTING = frozenset({"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn", "os.fork"})

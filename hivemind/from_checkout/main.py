@@ -18,11 +18,12 @@ from hivemind.client import ApiError, Client, ClientError, ServerUnreachable, To
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.answers import RETRYABLE
 from hivemind.client.plain import PlainClient, finished
-from hivemind.deploying.from_checkout import confinement
-from hivemind.deploying.from_checkout.formats import deploy_files
-from hivemind.deploying.from_checkout.paths import HOME
+from hivemind.deploying.errors import DeployError
 from hivemind.exception_groups import first_error
-from hivemind.terminal.interruptible import run_interruptible
+from hivemind.from_checkout import confinement
+from hivemind.from_checkout.formats import deploy_files
+from hivemind.from_checkout.paths import HOME
+from hivemind.interruptible import run_interruptible
 from hivemind.terminal.remarks import Exit, warn_only_once
 from hivemind.terminal.terminal_text import escape_controls
 from runtime.pipelines.stack_order import REASON, TRY_AGAIN, StackOrder
@@ -67,7 +68,7 @@ def main() -> None:
     try:
         with warn_only_once():
             deploy_files(LoopbackConnection(order.port, order.token, order.stack), order)
-    except* (click.ClickException, ClientError, OSError) as errors:
+    except* (DeployError, ClientError, OSError) as errors:
         error = first_error(errors)
         # The directory has another name in each run, and means nothing to the user.
         reason = _describe(error).replace(f"{order.checkout}/", "").replace(order.checkout, ".")
@@ -81,7 +82,7 @@ def main() -> None:
 def _describe(error: BaseException) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename}: {error.strerror}"
-    return error.format_message() if isinstance(error, click.ClickException) else str(error)
+    return str(error)
 
 
 def _is_temporary(error: BaseException) -> bool:

@@ -6,13 +6,13 @@ import errno
 import os
 from pathlib import Path
 
-import click
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import is_remote
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.loader.mount_layout import is_local
+from hivemind.deploying.errors import InvalidInput
 
 HOME = Path("/nonexistent")
 """What ``~`` stands for."""
@@ -42,9 +42,9 @@ class Checkout(Struct, frozen=True):
         return "\0" not in str(path) and Path(os.path.realpath(path)).is_relative_to(self.root)
 
     def require(self, place: str, path: Path | str) -> None:
-        """Raise click.UsageError, which names the field `place`, if `path` is not in the checkout."""
+        """Raise InvalidInput, which names the field `place`, if `path` is not in the checkout."""
         if not self.holds(path):
-            raise click.UsageError(f"{place}: {LEADS_OUT}")
+            raise InvalidInput(f"{place}: {LEADS_OUT}")
         self._use(path)
 
     def read(self, path: Path) -> bytes:
@@ -55,7 +55,7 @@ class Checkout(Struct, frozen=True):
         return path.read_bytes()
 
     def check_project(self, project: Project, folder: Path) -> Project:
-        """Return `project`, with all mounted paths of the checkout as its own. Raises click.UsageError.
+        """Return `project`, with all mounted paths of the checkout as its own. Raises InvalidInput.
 
         Those of an included project beside `folder` would otherwise count as paths of the nodes.
         """
@@ -70,7 +70,7 @@ class Checkout(Struct, frozen=True):
             for i, mount in enumerate(service.get("volumes", ())):
                 place, source = f"services.{name}.volumes[{i}]", Path(mount.get("source") or "/")
                 if mount["type"] == "bind" and source.is_relative_to(HOME):
-                    raise click.UsageError(f"{place}: a deploy from git has no home directory: write the path out")
+                    raise InvalidInput(f"{place}: a deploy from git has no home directory: write the path out")
                 if is_local(project, folder, mount) or (mount["type"] == "bind" and source.is_relative_to(self.root)):
                     self.require(place, source)
                     own.add(source)
@@ -79,6 +79,6 @@ class Checkout(Struct, frozen=True):
     def _check_build(self, place: str, build: dict[str, str]) -> None:
         context = build.get("context", ".")
         if is_remote(context):
-            raise click.UsageError(f"{place}.context: expected a directory: add the other repository as a submodule")
+            raise InvalidInput(f"{place}.context: expected a directory: add the other repository as a submodule")
         self.require(f"{place}.context", context)
         self.require(f"{place}.dockerfile", Path(context, build.get("dockerfile") or "Dockerfile"))

@@ -14,17 +14,19 @@ import click
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
 from consensus.model.expansion import get_allowance
-from hivemind.deploying.changes import show_changes
 from hivemind.deploying.compose_files import find_files_in
-from hivemind.deploying.connection import Connection
-from hivemind.deploying.from_checkout.paths import Checkout
+from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
+from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.manifests import MANIFEST_ENDINGS, limit_files, read_documents
-from hivemind.deploying.orders import Orders, make_deploy_command
-from hivemind.deploying.outcome import Begun, Watch, add_deferred
-from hivemind.deploying.project import deploy_project
+from hivemind.deploying.project import PendingDeploy, deploy_project
 from hivemind.deploying.project_files import read_project
 from hivemind.deploying.sops import KEY_VARIABLE, Keyring
+from hivemind.from_checkout.paths import Checkout
 from hivemind.terminal.remarks import warn
+from hivemind.watching.changes import show_changes
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.events import print_event
+from hivemind.watching.outcome import Watch, add_deferred
 from runtime.pipelines.stack_order import HIDE, READ, WAITS, StackOrder
 
 READY_S = 600.0
@@ -33,8 +35,8 @@ _VARIABLE = re.compile(r"\$\{(\w+)\}")
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 
 
-def deploy_files(connection: Connection, order: StackOrder) -> None:
-    """Deploy the stack, and wait until it is healthy. Raises click.ClickException, ClientError and OSError."""
+def deploy_files(connection: OutputConnection, order: StackOrder) -> None:
+    """Deploy the stack, and wait until it is healthy. Raises DeployError, ClientError and OSError."""
     checkout = Checkout(Path(order.checkout))
     folder = checkout.root / order.config.locate(".")
     try:
@@ -44,37 +46,39 @@ def deploy_files(connection: Connection, order: StackOrder) -> None:
             click.echo(READ + path)
 
 
-def _deploy_folder(connection: Connection, order: StackOrder, checkout: Checkout, folder: Path) -> None:
+def _deploy_folder(connection: OutputConnection, order: StackOrder, checkout: Checkout, folder: Path) -> None:
     config = order.config
     checkout.require("path", folder)
     if not folder.is_dir():
-        raise click.UsageError(f"path: the repository has no directory {config.path!r}")
+        raise InvalidInput(f"path: the repository has no directory {config.path!r}")
     os.chdir(folder)
     files = [checkout.root / config.locate(name) for name in config.files]
     for i, file in enumerate(files):
         checkout.require(f"files[{i}]", file)
         if not file.exists():
-            raise click.UsageError(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
+            raise InvalidInput(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
     kind = detect_format(checkout, folder, files) if config.format == "auto" else config.format
     if config.format == "auto" and order.last_format not in (None, kind):
-        raise click.UsageError(
+        raise InvalidInput(
             f"the stack was deployed as {order.last_format}, and its folder now looks like {kind}, which would delete"
             f" its services: bring the files back, or confirm with `hivemind stack deploy {order.stack} --type {kind}`"
         )
     match kind:
         case "compose":
-            begun = _deploy_project(connection, order, checkout, files or _find_compose_files(checkout, folder, order))
+            pending = _deploy_project(
+                connection, order, checkout, files or _find_compose_files(checkout, folder, order)
+            )
         case "helm":
-            begun = Begun(_deploy_chart(connection, order, folder, files))
+            pending = PendingDeploy(_deploy_chart(connection, order, folder, files))
         case _:
-            begun = _deploy_manifests(connection, order, checkout, files or _list_manifests(folder))
-    show_changes(connection, {**begun.answer, "objects": add_deferred(begun.answer)})
+            pending = _deploy_manifests(connection, order, checkout, files or _list_manifests(folder))
+    show_changes(connection, {**pending.answer, "objects": add_deferred(pending.answer)})
     click.echo(WAITS)
-    Watch(connection, order.stack, READY_S, is_attended=False).conclude(begun)
+    Watch(connection, order.stack, READY_S, is_attended=False).conclude(pending)
 
 
 def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> str:
-    """Return the format of `files`, or else of the folder. Raises click.UsageError and OSError."""
+    """Return the format of `files`, or else of the folder. Raises InvalidInput and OSError."""
     if not files and (find_files_in(folder) or "COMPOSE_FILE" in _read_env(checkout, folder, {})):
         return "compose"
     if (folder / "Chart.yaml").exists():
@@ -83,7 +87,7 @@ def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> st
         return "compose" if files[0].is_file() and _SERVICES.search(checkout.read(files[0])) else "kubernetes"
     if _list_manifests(folder):
         return "kubernetes"
-    raise click.UsageError(f"{folder}: expected {FILE_NAMES[0]}, Chart.yaml or manifests in this folder")
+    raise InvalidInput(f"{folder}: expected {FILE_NAMES[0]}, Chart.yaml or manifests in this folder")
 
 
 def _list_manifests(folder: Path) -> list[Path]:
@@ -95,7 +99,7 @@ def _read_env(checkout: Checkout, folder: Path, variables: Mapping[str, str]) ->
     try:
         return {**read_project_variables(folder, None, checkout.read, variables), **variables}
     except ComposeError as error:
-        raise click.UsageError(str(error)) from None
+        raise InvalidInput(str(error)) from None
 
 
 def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> list[Path]:
@@ -104,7 +108,7 @@ def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> 
     if given := variables.get("COMPOSE_FILE"):
         return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
     if not (found := find_files_in(folder)):
-        raise click.UsageError(f"{folder}: expected {FILE_NAMES[0]} in this folder")
+        raise InvalidInput(f"{folder}: expected {FILE_NAMES[0]} in this folder")
     return found
 
 
@@ -117,13 +121,16 @@ def _make_keyring(order: StackOrder) -> Keyring:
     return Keyring(lambda: order.age_keys, advice, hide)
 
 
-def _deploy_project(connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> Begun:
+def _deploy_project(
+    connection: OutputConnection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
+) -> PendingDeploy:
     project, source = read_project(
         order.stack,
         [Path(os.path.normpath(file)) for file in files],
         order.config.profiles,
         (),
         connection,
+        report=print_event,
         # Without it, `${PWD}/data` would be the directory /data of a node.
         environment={"PWD": os.getcwd(), **order.variables},
         read_file=checkout.read,
@@ -131,10 +138,12 @@ def _deploy_project(connection: Connection, order: StackOrder, checkout: Checkou
         check=checkout.check_project,
     )
     command = make_deploy_command(order.stack, order.config.files, order.config.profiles)
-    return deploy_project(connection, project, source, Orders(command), prune=True)
+    return deploy_project(connection, project, source, ConflictChoices(command), print_event, prune=True)
 
 
-def _deploy_manifests(connection: Connection, order: StackOrder, checkout: Checkout, files: Sequence[Path]) -> Begun:
+def _deploy_manifests(
+    connection: OutputConnection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
+) -> PendingDeploy:
     for file in files:
         checkout.require(str(file), file)
     with limit_files():
@@ -147,13 +156,15 @@ def _deploy_manifests(connection: Connection, order: StackOrder, checkout: Check
     answer = send("first")
     for warning in answer["warnings"]:
         warn(warning)
-    return Begun(answer, partial(send, "last"))
+    return PendingDeploy(answer, partial(send, "last"))
 
 
-def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files: Sequence[Path]) -> dict[str, Any]:
+def _deploy_chart(
+    connection: OutputConnection, order: StackOrder, folder: Path, files: Sequence[Path]
+) -> dict[str, Any]:
     from api.formats.helm.charts.model import overlay_values
     from hivemind.deploying.charts import describe_decrypted, install_or_upgrade, load_values, make_source
-    from hivemind.deploying.waits.release_progress import follow
+    from hivemind.watching.release_progress import follow
 
     values: dict[str, Any] = {}
     keyring = _make_keyring(order)
@@ -161,14 +172,14 @@ def _deploy_chart(connection: Connection, order: StackOrder, folder: Path, files
         with limit_files():
             values = overlay_values(values, fill_in(load_values(str(file), keyring), order.variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
-    answer = install_or_upgrade(connection, order.stack, body | describe_decrypted(keyring))
+    answer = install_or_upgrade(connection, order.stack, body | describe_decrypted(keyring), print_event)
     for warning in answer["warnings"]:
         warn(warning)
     if not answer["status"].startswith("pending"):
         return answer
     release = follow(connection, order.stack, exits=False)
     if release is None or release["message"]:
-        raise click.ClickException("the release was deleted meanwhile" if release is None else release["message"])
+        raise DeployError("the release was deleted meanwhile" if release is None else release["message"])
     return {**answer, "objects": release["apps"]}
 
 

@@ -6,14 +6,14 @@ import math
 
 from consensus.model.namespace import DEFAULT, qualified
 from hivemind.client import ApiError
-from hivemind.deploying.connection import Connection
-from hivemind.deploying.waits.app_progress import wait_for_replicas
-from hivemind.deploying.waits.rollout_progress import wait_for_rollout, wait_for_undo
+from hivemind.watching.app_progress import wait_for_replicas
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.rollout_progress import wait_for_rollout, wait_for_undo
 
 _ENDED = ("completed", "failed", "rolled_back")
 
 
-def wait_for_deployment(connection: Connection, deployment_id: str, timeout_s: float) -> str:
+def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeout_s: float) -> str:
     """Wait as `wait_for_rollout` does. Then waits until the app's replicas have proven that they keep running."""
     message = wait_for_rollout(connection, deployment_id, timeout_s)
     done = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
@@ -22,7 +22,7 @@ def wait_for_deployment(connection: Connection, deployment_id: str, timeout_s: f
     return message
 
 
-def undo_deployment(connection: Connection, deployment_id: str) -> None:
+def undo_deployment(connection: OutputConnection, deployment_id: str) -> None:
     """Roll the deployment back unless it has ended, and wait until that is done: before, the app takes no change."""
     path = f"/deployments/{deployment_id}"
 

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.client.address import path_part
-from hivemind.deploying.connection import Connection
 from hivemind.terminal.printing import print_warnings, show
-
-if TYPE_CHECKING:
-    pass
-
+from hivemind.watching.connection import OutputConnection
 
 _CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
 
@@ -24,7 +20,7 @@ CREDENTIAL = re.compile(
 """Finds in ``FIELD=VALUE`` what looks like a password, which screens and the logs of CI should not show."""
 
 
-def show_changes(connection: Connection, answer: dict[str, Any]) -> None:
+def show_changes(connection: OutputConnection, answer: dict[str, Any]) -> None:
     """Print a table of the objects, and after it the changed fields that a dry run has found."""
     if connection.output != "table":
         show(connection.output, answer, _CHANGES)
@@ -41,10 +37,10 @@ def show_changes(connection: Connection, answer: dict[str, Any]) -> None:
                     click.echo(f"  {sign} {field['field']}: {line}")
 
 
-def wait_for(connection: Connection, change: dict[str, Any], timeout_s: float) -> None:
+def wait_for(connection: OutputConnection, change: dict[str, Any], timeout_s: float) -> None:
     """Wait for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
-    from hivemind.deploying.waits.app_progress import wait_for_replicas
-    from hivemind.deploying.waits.deployment_progress import wait_for_deployment
+    from hivemind.watching.app_progress import wait_for_replicas
+    from hivemind.watching.deployment_progress import wait_for_deployment
 
     if change.get("deployment_id"):
         wait_for_deployment(connection, change["deployment_id"], timeout_s)
@@ -54,6 +50,6 @@ def wait_for(connection: Connection, change: dict[str, Any], timeout_s: float) -
             warn_of_new_app(connection, change["name"])
 
 
-def warn_of_new_app(connection: Connection, name: str) -> None:
+def warn_of_new_app(connection: OutputConnection, name: str) -> None:
     """Print the warnings of an app that has just started. The volumes of its image may not have been known before."""
     print_warnings(connection.output, connection.ask(lambda client: client.get(f"/apps/{path_part(name)}")))

@@ -1,0 +1,27 @@
+"""Prints the progress that `hivemind.deploying` reports."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+import click
+
+from hivemind.deploying.events import BuildStarted, CloneStarted, DeployWarning, Event, Notice, OutputLine
+from hivemind.terminal.remarks import print_remark, warn
+
+
+def print_event(event: Event) -> None:
+    """Print an event to standard error."""
+    match event:
+        case DeployWarning():
+            warn(event.text)
+        case Notice():
+            print_remark(event.text)
+        case CloneStarted():
+            click.echo(f"cloning {event.url}", err=True)
+        case BuildStarted():
+            click.echo(f"building {event.image} for {event.service}", err=True)
+        case OutputLine():
+            click.echo(event.text, err=True)
+        case _:
+            assert_never(event)
