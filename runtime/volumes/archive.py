@@ -11,6 +11,7 @@ import gzip
 import os
 import re
 import stat
+import sys
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
@@ -70,7 +71,8 @@ def contents(root: Path) -> VolumeContents:
                 if stat.S_ISREG(status.st_mode) and inode not in seen:
                     hole_bytes = count_hole_bytes(status)
                     size_bytes += status.st_size - (0 if hole_bytes < LEAST_HOLES_BYTES else hole_bytes)
-                    seen.add(inode)
+                    if status.st_nlink > 1:
+                        seen.add(inode)
     return VolumeContents(size_bytes, files)
 
 
@@ -149,13 +151,18 @@ def check_archive(read: IO[bytes]) -> str:
     with translate_archive_errors():
         plain = open_decompressor(Peekable(read))
         with tarfile.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
-            while (member := tar.next()) is not None:
+            for member in _read_members(tar):
                 comment = member.pax_headers.get("comment", "")
-                # A volume may have millions of files.
-                tar.members.clear()  # type: ignore[attr-defined]
         while plain.read(PIECE_BYTES):
             pass
     return comment.removeprefix(WARNING) if comment.startswith(WARNING) else ""
+
+
+def _read_members(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+    """Yield the members without keeping them. Each takes 1 KiB, and a volume may have millions of files."""
+    while (member := tar.next()) is not None:
+        tar.members.clear()  # type: ignore[attr-defined]
+        yield member
 
 
 @contextmanager
@@ -199,7 +206,7 @@ def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, tarfile.TarI
             return True
         return os.path.commonpath([os.path.realpath(place), top]) == top
 
-    for member in tar:
+    for member in _read_members(tar):
         name = member.name.lstrip("/")
         path, first = os.path.join(top, name), os.path.join(top, member.linkname)
         # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
@@ -257,6 +264,10 @@ class _StrictMember(BoundedMember):
 
 class _Unpacker(tarfile.TarFile):
     """Writes zeros as holes, so that a sparse file does not grow to its full size."""
+
+    def getmembers(self) -> list[tarfile.TarInfo]:
+        """tarfile calls this to copy the target of a link that it cannot create. That would skip the stream's rest."""
+        raise sys.exception() or tarfile.ReadError("the target of a hard link is missing")
 
     def makefile(self, tarinfo: tarfile.TarInfo, targetpath: str) -> None:  # type: ignore[override]
         source = self.fileobj

@@ -368,3 +368,28 @@ def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
     for archive in archives:
         check_archive(io.BytesIO(archive))
     assert len(set(archives)) > 10
+
+
+@pytest.mark.slow
+def test_the_memory_of_a_restore_does_not_grow_with_the_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("runtime.volumes.archive.PIECE_BYTES", 4096)
+
+    def measure(count: int) -> int:
+        data, root = evil(*((f"file-{n}", tarfile.REGTYPE, "") for n in range(count))), tmp_path / str(count)
+        root.mkdir()
+        tracemalloc.start()
+        try:
+            assert read_archive(root, io.BytesIO(data)).files == count
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    # Python's free lists grow with the first few thousand files. A member that is kept takes over 1,000 bytes.
+    assert (measure(900) - measure(150)) / 750 < 100
+
+
+@pytest.mark.parametrize("link", [("a", tarfile.LNKTYPE, "missing"), ("a" * 300, tarfile.SYMTYPE, "b")])
+def test_a_link_that_cannot_be_created_fails_the_restore(tmp_path: Path, link: Any) -> None:
+    """tarfile would look for the link's target in the rest of the stream, and so skip the later files."""
+    with pytest.raises((ArchiveError, OSError), match=r"hard link is missing|name too long"):
+        unpacked(evil(link, ("b", tarfile.REGTYPE, "")), tmp_path)
