@@ -54,7 +54,7 @@ def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
     alert = draft.state.alerts.get(command.alert_id)
     if alert is None:
         return not_found("alert", command.alert_id)
-    if alert.kind in (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP):
+    if alert.kind in (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP, AlertKind.OUT_OF_MEMORY):
         # It tells of an event, so nothing else could end it.
         return resolve(draft, ResolveAlert(alert.id))
     draft.put(replace(alert, acknowledged_by=command.username, acknowledged_at_s=draft.time_s))

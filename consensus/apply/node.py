@@ -206,7 +206,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     address.forget_node(draft, node.id)
     volume_group.forget_node(draft, node.id)
     update_snapshot.forget_node(draft, node.id)
-    for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED):
+    for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED, AlertKind.DAEMON_RESTARTING, AlertKind.OUT_OF_MEMORY):
         if kind.id_of(node.id) in draft.state.alerts:
             alert.resolve(draft, ResolveAlert(kind.id_of(node.id)))
     subnets.settle(draft)

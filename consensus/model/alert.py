@@ -65,6 +65,8 @@ class AlertKind(enum.StrEnum):
     ARCHIVE_LATE = "archive-late"
     ARCHIVE_GAP = "archive-gap"
     UNRESOLVED_SECRET = "unresolved-secret"
+    DAEMON_RESTARTING = "daemon-restarting"
+    OUT_OF_MEMORY = "out-of-memory"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -51,6 +51,8 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.ARCHIVE_LATE: "WAL archive of {subject} is late",
     AlertKind.ARCHIVE_GAP: "WAL archive of {subject} has a gap",
     AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
+    AlertKind.DAEMON_RESTARTING: "Daemon of {subject} keeps restarting",
+    AlertKind.OUT_OF_MEMORY: "Node {subject} ran out of memory",
 }
 """`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
 _WITHOUT_KIND = "Notice"

@@ -56,7 +56,7 @@ FAST = Pace(gather_s=0.5, pause_s=0.5, retry_s=0.2)
 
 
 class AlertNotifier:
-    """`now_s`: Unix time."""
+    """`now_s`: Unix time. `describe_crash_loop` returns "" unless this daemon keeps crashing."""
 
     def __init__(
         self,
@@ -68,7 +68,9 @@ class AlertNotifier:
         rng: random.Random,
         now_s: Callable[[], float],
         pace: Pace | None = None,
+        describe_crash_loop: Callable[[], str] = str,
     ) -> None:
+        self._describe_crash_loop = describe_crash_loop
         self._fsm = fsm
         self._proposer = proposer
         self._raft = raft
@@ -147,6 +149,9 @@ class AlertNotifier:
         """Tell a monitor outside that the cluster lives. A leader without a majority steps down, and falls silent."""
         while True:
             problem = explain_stop(self._fsm.state, "alert-receiver", receiver.name, self._now_s())
+            # Each of its starts would send one, and it may not live long enough to send its alert.
+            if not problem and (loop := self._describe_crash_loop()):
+                problem = f"no heartbeat is sent, because the leader's daemon {loop}"
             try:
                 problem = problem or await self._senders.send(receiver, Notice([], [], []))
             except (TargetAway, TargetRefuses) as error:

@@ -10,6 +10,8 @@ api_deps.py           what the API gets of them; node_metrics.py: their metrics
 stack_deploys.py      deploys stacks from git, in a child process
 daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
+crashes.py            the record of the daemon's crashes, and the alert about a loop of them
+memory_watch.py       alerts about processes that were killed for lack of memory
 volume_watch.py       alerts about volumes that are full
 fence_parts.py        the fences around replicas whose volumes fail over by themselves
 mirror_watch.py       alerts about copies of volumes that are late

@@ -23,6 +23,7 @@ from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.lifecycle.listening import listening
 from hivemind.node.core import NodeCore
+from hivemind.node.crashes import Crashes
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
@@ -43,6 +44,7 @@ def make_core(
     engine: Engine,
     passwords: Argon2Hasher,
     loop_lag: LoopLag,
+    crashes: Crashes,
 ) -> NodeCore:
     """`known_peers`: where to find the other members until gossip or the replicated state says it."""
     rng, fsm, boot_id = random.SystemRandom(), StateMachine(), secrets.token_hex(6)
@@ -82,6 +84,7 @@ def make_core(
         ),
         passwords=passwords,
         loop_lag=loop_lag,
+        crashes=crashes,
         rng=rng,
     )
 

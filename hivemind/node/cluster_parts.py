@@ -27,9 +27,12 @@ from hivemind.lifecycle.presence import Presence
 from hivemind.lifecycle.removal import Removal
 from hivemind.lifecycle.shutdown import Shutdown
 from hivemind.node.core import NodeCore
+from hivemind.node.crashes import report_crashes
 from hivemind.node.failure_reporter import FailureReporter
+from hivemind.node.memory_watch import MemoryWatch
 from hivemind.observability import service_manager
 from membership import Membership, MemberState
+from runtime.node.oom_kills import OomKills
 from runtime.supervision.failures import Failures
 from runtime.supervision.supervisor import Part
 
@@ -90,6 +93,10 @@ class ClusterParts:
         self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
         self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_peers, core))
         self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
+        self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
+        self._memory_watch = MemoryWatch(
+            node_id, fsm, core.proposer, partial(OomKills, look_back=core.crashes.count > 0), self.view.caught_up
+        )
         self._serve(core, membership)
 
     def _serve(self, core: NodeCore, membership: Membership) -> None:
@@ -122,6 +129,8 @@ class ClusterParts:
             Part("members", self.members.run, optional=False),
             Part("clocks", self.clocks.run, optional=False),
             Part("reversions", self._report_reversions),
+            Part("crash-reports", self._report_crashes, optional=False),
+            Part("memory-watch", self._memory_watch.run),
         ]
 
 

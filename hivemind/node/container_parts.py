@@ -25,6 +25,7 @@ from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.databases.helpers import Helpers
 from runtime.databases.node import NodeDatabases
 from runtime.databases.watch import WatchDeps
+from runtime.engine.cgroups import Cgroups
 from runtime.gateway.client import ContainerGateway
 from runtime.gateway.local import NodeContainers
 from runtime.history.sampler import READ_USAGE, UsageSampler
@@ -38,6 +39,7 @@ from runtime.user_urls import UserUrls
 from runtime.volumes.backups.dump_restores import DumpRestores
 from runtime.volumes.backups.dumps import DumpCommands
 from runtime.volumes.backups.runner import BackupRunner
+from runtime.volumes.backups.slots import count_slots
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.fence.override import OverrideFile
@@ -148,6 +150,8 @@ class ContainerParts:
             caught_up=caught_up,
         )
         dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
+        # A machine that is itself a container has a limit, and reports the memory of its host.
+        slots = count_slots(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
         backups = VolumeBackups(
             volume_data,
             state=lambda: fsm.state,
@@ -155,6 +159,7 @@ class ContainerParts:
             urls=urls,
             commands=dump_commands,
             find_witness=lambda spec: self.databases.find_witness(spec),
+            slots=slots,
         )
         self.dump_restores = DumpRestores(
             backups,
@@ -166,7 +171,9 @@ class ContainerParts:
             caught_up=caught_up,
         )
         core.nodes.serve(RESTORE_DUMP, self.dump_restores.restore)
-        self.backup_runner = BackupRunner(node_id, fsm, core.proposer, backups, caught_up)
+        self.backup_runner = BackupRunner(
+            node_id, fsm, core.proposer, backups, caught_up, slots=slots, crashes=core.crashes.count
+        )
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         self.mirrors: NodeMirrors = NodeMirrors(
             fsm=fsm,

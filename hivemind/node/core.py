@@ -16,6 +16,7 @@ from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.leader_calls import LeaderCalls
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper
+from hivemind.node.crashes import Crashes
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
@@ -53,6 +54,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
     leader_proposer: ClusterProposer
     passwords: Argon2Hasher
     loop_lag: LoopLag
+    crashes: Crashes
     rng: random.Random
 
     @property

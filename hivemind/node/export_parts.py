@@ -81,6 +81,7 @@ class ExportParts:
             rng=core.rng,
             now_s=clock.now_s,
             pace=FAST if config.preset == "local" else None,
+            describe_crash_loop=core.crashes.describe_loop,
         )
         self.on_nodes = Exports(
             core.nodes,

@@ -17,6 +17,7 @@ import structlog
 import trio
 
 from api.auth.passwords import Argon2Hasher
+from consensus import clock
 from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
 from consensus.raft import StorageError
@@ -27,7 +28,7 @@ from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import StartAsLearner, StartFromBackup
 from hivemind.lifecycle.obtain import obtain_identity
-from hivemind.node import engine_memory, facts, heap, signals
+from hivemind.node import crashes, engine_memory, facts, heap, signals
 from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
 from hivemind.node.data_dir import place_pool, refuse_foreign_files
@@ -144,6 +145,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
         if steps is not None:
             previous = steps.previous if isinstance(steps, StartFromBackup) else ""
             await end_predecessors(config.data_dir, identity.cluster_id, identity.node_id, previous)
+        ages_s = await trio.to_thread.run_sync(crashes.record_start, config.data_dir, clock.now_s())
         core = make_core(
             config,
             identity,
@@ -153,8 +155,10 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
             engine=engine.engine,
             passwords=passwords,
             loop_lag=lag,
+            crashes=crashes.Crashes(ages_s),
         )
         await Daemon(core, steps).run(stop)
+        crashes.record_stop(config.data_dir)
     finally:
         claim.release()
         with trio.CancelScope(shield=True), trio.move_on_after(2.0):

@@ -24,6 +24,7 @@ thread_streams  streams between the event loop and worker threads
 directories  replaces a volume's directory atomically
 tree_copy    copies a directory that containers change, and brings the copy up to date
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
+key_derivation  derives the keys of passphrases, one at a time in a child process, and remembers them
 tar_writer   writes the tar of an archive
 attributes   extended attributes of files
 disk_errors  raises the errors of disks and archives as those of a volume

@@ -144,7 +144,7 @@ class VolumeGateway:
         nodes.serve(ARRIVED, _ignore_arrival)
         nodes.serve(STORED, backups.stored)
         nodes.serve(RESTORE_STORED, lambda request: backups.restore(request.schedule, request.backup, request.volume))
-        nodes.serve_streaming(READ_STORED, lambda request: backups.read(request.schedule, request.backup))
+        nodes.serve_streaming(READ_STORED, lambda request: backups.download(request.schedule, request.backup))
         nodes.serve_streaming(BACKUP, self._pack)
         nodes.serve_streaming(RESTORE, local.restore)
         nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))

@@ -11,9 +11,12 @@ from collections.abc import Iterator
 from typing import IO
 
 from msgspec import Struct
-from nacl import pwhash, secret, utils
+from nacl import pwhash, utils
 from nacl.bindings import crypto_secretstream as stream
 from nacl.exceptions import CryptoError
+
+from runtime.volumes import key_derivation
+from runtime.volumes.backups.store import StoreError
 
 MAGIC = b"hivemind-sealed-1\n"
 PIECE_BYTES = 256 * 1024
@@ -30,19 +33,26 @@ class SealBroken(Exception):
     """The passphrase is wrong, or the sealed archive is damaged or truncated."""
 
 
+class KeyUnavailable(StoreError):
+    """The key cannot be derived now. Like other errors of a store, this says nothing about the backup."""
+
+
 class Key(Struct, frozen=True):
-    """The key of a passphrase with one salt. Many archives may share it, since each has a random header."""
+    """The key of a passphrase with one salt.
+
+    Many archives may share it: each has a random header of 192 bits, from which its subkey and its nonces follow.
+    """
 
     salt: bytes
     secret: bytes
 
 
 def derive_key(passphrase: bytes, salt: bytes) -> Key:
-    """Take about a second and 256 MiB of memory."""
-    derived = pwhash.argon2id.kdf(
-        secret.SecretBox.KEY_SIZE, passphrase, salt, opslimit=OPERATIONS, memlimit=MEMORY_BYTES
-    )
-    return Key(salt, derived)
+    """Block for about a second, unless this process has derived the key before. Raises KeyUnavailable."""
+    try:
+        return Key(salt, key_derivation.derive(passphrase, salt, OPERATIONS, MEMORY_BYTES))
+    except key_derivation.DerivationFailed as error:
+        raise KeyUnavailable(str(error)) from error
 
 
 class Sealer:
@@ -78,8 +88,13 @@ class Sealer:
 
 
 def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
-    """Decrypt a sealed archive, of which MAGIC was read already. Yields plain pieces, and raises SealBroken."""
+    """Decrypt a sealed archive, of which MAGIC was read already. Yields plain pieces.
+
+    Raises SealBroken, and with a passphrase KeyUnavailable.
+    """
     salt, header = read_exactly(sealed, SALT_BYTES), read_exactly(sealed, _HEADER_BYTES)
+    if len(header) < _HEADER_BYTES:
+        raise SealBroken("the archive is truncated: its header is incomplete")
     state = stream.crypto_secretstream_xchacha20poly1305_state()
     tag = -1
     try:

@@ -50,6 +50,7 @@ class LabNode(Node):
 
     def start(self) -> None:
         assert not self.is_running(), f"{self.name} runs already"
+        self.forget_earlier_crashes()
         # Forking saves over a second of CPU. Restarts must take their real time, since leases expire meanwhile, and
         # soaks and benchmarks, which run without workers, measure real processes.
         fork = self._on_host is None and "PYTEST_XDIST_WORKER" in os.environ

@@ -74,6 +74,12 @@ def test_hogs_and_floods_harm_neither_the_daemon_nor_the_engine(small: LabCluste
         assert all(each.startswith("killed: the node ran out of memory for containers") for each in messages), messages
         assert "the node ran out of memory" in small.cli(1, "ps", "-a").stdout
 
+    def find_alerts() -> list[str]:
+        return [each["message"] for each in small.get(1, "/alerts")["alerts"] if each["kind"] == "out-of-memory"]
+
+    (alert,) = wait_until(find_alerts, 60, "the alert about the kills", poll_s=0.5)
+    assert alert.startswith(f"the containers of node {node.name} together ran out of memory")
+
     def processes() -> int:
         return read_number(small, "pids.current")
 

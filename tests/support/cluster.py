@@ -53,6 +53,8 @@ class Node:
         self.log = folder / f"{name}.log"
         self.argv = [*argv, "--name", name, "--bind", address, "--advertise", address]
         self.argv += ["--data-dir", str(self.data_dir)]
+        self.counts_crashes = False
+        """Whether the daemon adds up its kills. In a shared cluster, those of several tests would look like a loop."""
         self._executed = executed
         self._process: Forked | subprocess.Popen[bytes] | None = None
 
@@ -67,6 +69,7 @@ class Node:
     def start(self) -> None:
         """Start the daemon with the same command each time, as an init system would."""
         assert not self.is_running(), f"{self.name} runs already"
+        self.forget_earlier_crashes()
         with self.log.open("ab") as log:
             output = log.fileno()
             if self._executed:
@@ -75,6 +78,10 @@ class Node:
                 self._process = forked.start(
                     self.argv, clean_environment(), stdout=output, stderr=output, server=self.number
                 )
+
+    def forget_earlier_crashes(self) -> None:
+        if not self.counts_crashes and (record := self.data_dir / "crashes.json").exists():
+            os.truncate(record, 0)
 
     def kill9(self) -> None:
         """Send SIGKILL, and wait until the process has ended. Its shims and containers keep running."""

@@ -1,6 +1,7 @@
 """Scheduled backups of this node's volumes.
 
 runner            runs this node's backups and verifications, and reports their results
+slots             limits how many of them, and how many restores, run at a time
 volume_backups    makes, lists, verifies and restores backups
 dumps             runs the commands that make and load dumps in containers
 dump_restores     checks stored dumps, and loads them

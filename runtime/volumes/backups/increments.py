@@ -10,7 +10,7 @@ import secrets
 import tempfile
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
 from typing import IO, cast
@@ -33,6 +33,8 @@ log = structlog.get_logger()
 DATA_FOLDER = "data"
 LONGEST_CHAIN = 30
 """A restore reads the data of all backups of a chain side by side."""
+FindKey = Callable[[], Awaitable[sealing.Key | None]]
+"""Returns the key for a new chain."""
 
 
 class Increment:
@@ -53,19 +55,20 @@ class Increment:
         self._token = secrets.token_hex(4)
         self._began_s = time.time()
 
-    async def prepare(self, previous: BackupName | None, passphrase: bytes | None) -> None:
+    async def prepare(self, previous: BackupName | None, passphrase: bytes | None, find_key: FindKey) -> None:
         """Build on `previous` if that can be read, has all its data, and is not the end of its chain."""
         if previous is not None and previous.base and previous.sealed == (passphrase is not None):
             try:
                 await self._build_on(previous, passphrase)
+            except sealing.KeyUnavailable:
+                raise
             except (StoreError, BackupStoreFailed) as error:
                 self.warning = f"it is a full backup, because {previous.text} cannot be read: {error}"
             except (ArchiveError, ArchiveRefused) as error:
                 # As after a change of the passphrase.
                 log.info("backup_begins_chain", previous=previous.text, reason=str(error))
-        if passphrase is not None and not self.base:
-            salt = secrets.token_bytes(sealing.SALT_BYTES)
-            self._key = await trio.to_thread.run_sync(sealing.derive_key, passphrase, salt)
+        if not self.base:
+            self._key = await find_key()
 
     async def _build_on(self, previous: BackupName, passphrase: bytes | None) -> None:
         # A chain has one salt, because deriving a key takes a second.
@@ -120,12 +123,12 @@ class Increments:
 
     @asynccontextmanager
     async def begin(
-        self, volume: str, previous: BackupName | None, passphrase: bytes | None
+        self, volume: str, previous: BackupName | None, passphrase: bytes | None, find_key: FindKey
     ) -> AsyncIterator[Increment]:
         """Yield a new backup, which builds on `previous` if it can. Also raises VolumeError."""
         with disk_errors(volume), tempfile.TemporaryFile() as index, tempfile.TemporaryFile() as previous_index:
             increment = Increment(self._indexes, self._data, index, previous_index)
-            await increment.prepare(previous, passphrase)
+            await increment.prepare(previous, passphrase, find_key)
             yield increment
 
     async def measure_data(self) -> Mapping[str, int]:

@@ -1,12 +1,13 @@
 """Runs the backups and verifications that the cluster has assigned to this node, and reports their results.
 
-The cluster's state says which backups are running. After a restart, the daemon starts them again from the beginning. If
-the cluster gives up a backup, the daemon cancels it.
+The cluster's state says which backups are running. After a restart, the daemon starts them again from the beginning: at
+once, or after a pause if it has crashed. If the cluster gives up a backup, the daemon cancels it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Hashable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable
+from contextlib import asynccontextmanager
 from functools import partial
 
 import structlog
@@ -14,21 +15,44 @@ import trio
 
 from consensus.commands import EndBackup, EndVerification
 from consensus.model.backup import BackupRun, BackupSchedule
+from consensus.model.quantity import Duration
 from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.supervision.containment import contain
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.dumps import StderrTail
+from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
+PATIENCE_S = 300.0
+"""How long a run waits for a regular slot, unless that is more than half of its timeout."""
+_PAUSES_S = (0.0, 10.0, 60.0, 300.0, 1200.0, 3600.0)
+"""By the number of recent crashes. The interrupted runs may have caused them."""
+
+
+class _Turn:
+    """Whether a run has begun, for the message after its timeout."""
+
+    def __init__(self) -> None:
+        self.delay = ""
+
+    def describe_timeout(self, timeout: Duration) -> str:
+        return f"not begun within {timeout}: {self.delay}" if self.delay else f"not finished within {timeout}"
+
 
 class BackupRunner:
-    """`caught_up` returns once the replica has caught up with a leader."""
+    """Runs backups and verifications. Waiting for a turn counts toward their timeouts.
+
+    Args:
+        caught_up: returns once the replica has caught up with a leader.
+        slots: how many of them run at a time; see `Slots`.
+        crashes: how often this node's daemon has crashed lately; 0 if the last one stopped in order.
+    """
 
     def __init__(
         self,
@@ -37,7 +61,14 @@ class BackupRunner:
         proposer: Proposer,
         backups: VolumeBackups,
         caught_up: Callable[[], Awaitable[None]],
+        *,
+        slots: int = 1,
+        crashes: int = 0,
     ) -> None:
+        self._slots = Slots(slots)
+        self._pause_s = _PAUSES_S[min(crashes, len(_PAUSES_S) - 1)]
+        self._interrupted: set[tuple[str, BackupRun]] | None = None
+        self._resume_at_s = 0.0
         self._node_id = node_id
         self._fsm = fsm
         self._proposer = proposer
@@ -46,6 +77,10 @@ class BackupRunner:
 
     async def run(self) -> None:
         await self._caught_up()
+        if self._interrupted is None:
+            known = self._fsm.state.backup_schedules.values()
+            self._interrupted = {(each.name, run) for each in known for run in (each.running, each.verifying) if run}
+            self._resume_at_s = trio.current_time() + self._pause_s
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
@@ -62,18 +97,31 @@ class BackupRunner:
                     wanted[key] = f"backup schedule {schedule.name}", partial(work, schedule, run)
         return wanted
 
+    @asynccontextmanager
+    async def _take_turn(self, schedule: BackupSchedule, run: BackupRun, turn: _Turn) -> AsyncIterator[None]:
+        if (schedule.name, run) in (self._interrupted or ()) and trio.current_time() < self._resume_at_s:
+            turn.delay = f"the daemon of node {self._node_id} has crashed during it, so it was postponed"
+            log.warning("backup_postponed", schedule=schedule.name, pause_s=self._pause_s, reason="the daemon crashed")
+            await trio.sleep_until(self._resume_at_s)
+        turn.delay = f"node {self._node_id} was busy with other backups; give the schedule another time or timeout"
+        async with self._slots.take(min(PATIENCE_S, schedule.spec.timeout_s / 2)):
+            turn.delay = ""
+            yield
+
     async def _verify(self, schedule: BackupSchedule, run: BackupRun) -> None:
         name, spec = schedule.name, schedule.spec
-        end = EndVerification(name, run.number, f"not finished within {spec.timeout}")
+        end, turn = None, _Turn()
         with trio.move_on_after(spec.timeout_s):
             try:
-                backup = await self._backups.verify(name)
+                async with self._take_turn(schedule, run, turn):
+                    backup = await self._backups.verify(name)
                 end = EndVerification(name, run.number, stored=backup.name, size_bytes=backup.size_bytes)
             except (StoreError, VolumeError) as failure:
                 end = EndVerification(name, run.number, str(failure))
             except Exception as failure:
                 contain(f"backup schedule {name}", failure)
                 end = EndVerification(name, run.number, f"unexpected error: {failure!r}")
+        end = end or EndVerification(name, run.number, turn.describe_timeout(spec.timeout))
         log.info("backup_verified", schedule=name, stored=end.stored, problem=end.error)
         await insist(self._proposer, end)
 
@@ -83,11 +131,12 @@ class BackupRunner:
 
     async def _make(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:
         name, spec = schedule.name, schedule.spec
-        log.info("backup_begins", schedule=name, volume=spec.volume, number=run.number)
-        error, stderr = f"not finished within {spec.timeout}", StderrTail()
+        error, stderr, turn = "", StderrTail(), _Turn()
         with trio.move_on_after(spec.timeout_s):
             try:
-                backup = await self._backups.make(schedule, run, stderr)
+                async with self._take_turn(schedule, run, turn):
+                    log.info("backup_begins", schedule=name, volume=spec.volume, number=run.number)
+                    backup = await self._backups.make(schedule, run, stderr)
             except (StoreError, VolumeError) as failure:
                 error = str(failure)
             except Exception as failure:
@@ -104,6 +153,6 @@ class BackupRunner:
                     warning=backup.warning,
                     stored_number=backup.stored_number,
                 )
-        error = stderr.explain(error)
+        error = stderr.explain(error or turn.describe_timeout(spec.timeout))
         log.warning("backup_failed", schedule=name, volume=spec.volume, number=run.number, reason=error)
         return EndBackup(name=name, number=run.number, error=error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from typing import IO, cast
@@ -17,10 +18,27 @@ Secret = bytes | sealing.Key | None
 """A passphrase, or a key from it; None for backups without encryption."""
 
 
-async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[bytes], secret: Secret) -> int:
+class WritingKeys:
+    """The keys for new backups. A passphrase keeps its random salt while the daemon runs, so it is derived once.
+
+    Namespaces share no salts. Otherwise a fast backup would tell a user that another one has the same passphrase.
+    """
+
+    def __init__(self) -> None:
+        self._salts: dict[tuple[str, bytes], bytes] = {}
+
+    async def find(self, namespace: str, passphrase: bytes | None) -> sealing.Key | None:
+        """Return None without a passphrase. Raises StoreError."""
+        if passphrase is None:
+            return None
+        salt = self._salts.setdefault((namespace, passphrase), secrets.token_bytes(sealing.SALT_BYTES))
+        return await trio.to_thread.run_sync(sealing.derive_key, passphrase, salt)
+
+
+async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[bytes], key: sealing.Key | None) -> int:
     """Store `pieces`, and return the stored size in bytes. Raises StoreError, and the errors of `pieces`."""
-    if secret is not None:
-        pieces = _SealedPieces(pieces, await trio.to_thread.run_sync(sealing.Sealer, secret))
+    if key is not None:
+        pieces = _SealedPieces(pieces, sealing.Sealer(key))
     return await store.write(name, pieces)
 
 
@@ -98,6 +116,8 @@ async def _unsealed(
                 yield piece
         except sealing.SealBroken as error:
             raise ArchiveRefused(str(error)) from error
+        except sealing.KeyUnavailable as error:
+            raise BackupStoreFailed(str(error)) from error
 
     async with aclosing(each()) as opened:
         yield opened

@@ -26,8 +26,9 @@ from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.increments import DATA_FOLDER, Increments
 from runtime.volumes.backups.names import BackupName, backup_name, backups_of, expired, owner_mark, parse_name
 from runtime.volumes.backups.s3_store import S3Store
+from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import BackupStore, StoreError
-from runtime.volumes.backups.stored_pieces import read_stored, write_stored
+from runtime.volumes.backups.stored_pieces import WritingKeys, read_stored, write_stored
 from runtime.volumes.data import ArchivePieces, VolumeData
 from runtime.volumes.results import (
     ArchiveRefused,
@@ -45,6 +46,8 @@ log = structlog.get_logger()
 
 _HEADER_BYTES = 2048
 """The headers and padding of a file in an archive."""
+_READ_PATIENCE_S = 5.0
+"""Short, because a person waits for a restore or a download."""
 
 
 class FinishedBackup(Struct, frozen=True, kw_only=True):
@@ -69,7 +72,8 @@ class VolumeBackups:
 
     `unseal` decrypts secrets that are sealed for the cluster's members. `urls` checks guarded S3 endpoints; by
     default no address of a node is allowed. Without `commands`, schedules with a dump fail. `find_witness` is called
-    just before a backup begins to read.
+    just before a backup begins to read. `slots` limits restores, and apart from them downloads; the runner limits
+    backups and verifications.
     """
 
     def __init__(
@@ -81,7 +85,10 @@ class VolumeBackups:
         urls: UserUrls | None = None,
         commands: DumpCommands | None = None,
         find_witness: Callable[[BackupSpec], Awaitable[SnapshotWitness | None]] | None = None,
+        slots: int = 1,
     ) -> None:
+        self._restores, self._downloads = Slots(slots), Slots(slots)
+        self._keys = WritingKeys()
         self._find_witness = find_witness
         self._commands = commands
         self._urls = urls or UserUrls()
@@ -97,6 +104,8 @@ class VolumeBackups:
         expected_bytes = await self._expected_bytes(spec)
         store, increments = self.open_store(spec, expected_bytes), self._open_increments(spec, expected_bytes)
         passphrase = self.find_passphrase(spec)
+        volume = self._state().volumes.get(spec.volume)
+        find_key = partial(self._keys.find, "" if volume is None else volume.namespace, passphrase)
         owner = self.mark_owner(schedule)
         last = await _find_last(store, spec.volume, owner)
         number = await self._choose_number(last, spec.volume, run)
@@ -120,10 +129,13 @@ class VolumeBackups:
             return parsed is not None and "/" not in text and parsed.may_be_of(owner)
 
         async with AsyncExitStack() as stack:
-            increment = None
+            increment = key = None
             if spec.incremental:
                 previous = last if last is not None and last.line == line and _is_trusted(schedule, last) else None
-                increment = await stack.enter_async_context(increments.begin(spec.volume, previous, passphrase))
+                begun = increments.begin(spec.volume, previous, passphrase, find_key)
+                increment = await stack.enter_async_context(begun)
+            else:
+                key = await find_key()
             name = name_for(replace(run, number=number), 0 if increment is None else increment.base)
             # If the daemon was killed during this run, or during the last one, remains of that write may exist.
             await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)], is_own)
@@ -137,7 +149,7 @@ class VolumeBackups:
             if self._data.line(spec.volume) != line:
                 raise VolumeBusy(f"volume {spec.volume!r} has got other data meanwhile")
             if increment is None:
-                size_bytes = await write_stored(store, name, pieces, passphrase)
+                size_bytes = await write_stored(store, name, pieces, key)
             else:
                 size_bytes = await increment.store(name, pieces)
         warnings = [
@@ -213,7 +225,7 @@ class VolumeBackups:
         parsed = parse_name(name)
         check = check_dump if parsed is not None and parsed.dump else check_archive
         try:
-            async with self.read(schedule, name) as pieces:
+            async with self._read(schedule, name) as pieces:
                 await trio.to_thread.run_sync(check, cast(IO[bytes], ThreadReader(pieces)))
         except (ArchiveError, ArchiveRefused) as error:
             raise ArchiveRefused(f"{name} is damaged: {error}") from error
@@ -255,7 +267,18 @@ class VolumeBackups:
 
     @asynccontextmanager
     async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """The contents of backup `name`, decrypted, in pieces."""
+        """The contents of backup `name` for a restore, decrypted, in pieces."""
+        async with self._restores.take(_READ_PATIENCE_S), self._read(schedule, name) as pieces:
+            yield pieces
+
+    @asynccontextmanager
+    async def download(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """As `read`, for a client. A slow one holds up no restore."""
+        async with self._downloads.take(_READ_PATIENCE_S), self._read(schedule, name) as pieces:
+            yield pieces
+
+    @asynccontextmanager
+    async def _read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         spec, known = self.find_spec(schedule), parse_name(name)
         if known is None or name not in [stored.name for stored in await self.stored(schedule)]:
             raise BackupMissing(f"schedule {schedule!r} has no backup {name!r}")

@@ -83,6 +83,7 @@ class SimulatedNode(Node):
 
     def start_in_loop(self) -> None:
         assert not self.is_running(), f"{self.name} runs already"
+        self.forget_earlier_crashes()
         self._scope, self._stop, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
         self.error = None
         self.loop.nursery.start_soon(self._run)

@@ -17,7 +17,7 @@ from hivemind.client.errors import ClientError
 from hivemind.terminal.remarks import warn
 from runtime.volumes.archive import ArchiveError, check_archive
 from runtime.volumes.results import FAILURE_MARK
-from runtime.volumes.sealing import MAGIC, PIECE_BYTES, SealBroken, Sealer, opened
+from runtime.volumes.sealing import MAGIC, PIECE_BYTES, KeyUnavailable, SealBroken, Sealer, opened
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 _TAIL_BYTES = 16 * 1024
@@ -36,7 +36,10 @@ async def write_backup(
 
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """
-    sealer = None if passphrase_file is None else Sealer(_get_passphrase(passphrase_file))
+    try:
+        sealer = None if passphrase_file is None else Sealer(_get_passphrase(passphrase_file))
+    except KeyUnavailable as error:
+        raise click.ClickException(f"{file} was not written: {error}") from error
     tail = b""
     with open_private_file(file) as out:
 
@@ -103,5 +106,5 @@ def _get_passphrase(file: Path) -> bytes:
 def _unseal(source: BinaryIO, passphrase_file: Path, file: Path) -> Iterator[bytes]:
     try:
         yield from opened(source, _get_passphrase(passphrase_file))
-    except SealBroken as error:
+    except (SealBroken, KeyUnavailable) as error:
         raise click.ClickException(f"{file}: {error}") from error

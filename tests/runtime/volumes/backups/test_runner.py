@@ -11,11 +11,13 @@ import trio.testing
 from consensus import commands as c
 from consensus.log.errors import Unavailable
 from consensus.model.backup import BackupRun, BackupSchedule
+from consensus.model.volume import Volume
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
-from runtime.volumes.backups.runner import BackupRunner
+from runtime.volumes.backups.runner import PATIENCE_S, BackupRunner
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup
+from runtime.volumes.results import StoredBackup
 from tests.consensus.apply.test_backup import feed_with, spec
 from tests.support.contained import record_failures
 
@@ -40,6 +42,11 @@ class PlayedBackups:
             raise self.error
         self.ended.append("done")
         return FinishedBackup(stored=f"b{run.number}", size_bytes=5, deleted=0)
+
+    async def verify(self, schedule: str) -> StoredBackup:
+        self.begun.append((schedule, 0))
+        await self.go.wait()
+        return StoredBackup("b", 5)
 
 
 class Shaky:
@@ -135,3 +142,55 @@ async def test_a_restarted_daemon_starts_its_backups_again(world: Any, nursery: 
     nursery.start_soon(keeper().run)
     await settled()
     assert played.begun == [("nightly", 1)] * 2
+
+
+async def add_schedules(proposer: Shaky, names: str, **options: Any) -> None:
+    for name in names:
+        await proposer.propose(c.CreateVolume(Volume(name=name, created_at_s=1.0, node_id="n1")))
+        await proposer.propose(c.CreateBackupSchedule(spec(name, volume=name, **options)))
+
+
+async def test_runs_take_turns_and_one_that_hangs_does_not_stop_all(world: Any, autojump_clock: Any) -> None:
+    feed, played, proposer, _ = world
+    await add_schedules(proposer, "abcd")
+    for command in (c.TriggerBackup("a"), c.BeginVerification("b"), c.TriggerBackup("c"), c.BeginVerification("d")):
+        await proposer.propose(command)
+        await trio.sleep(1)
+    await trio.sleep(PATIENCE_S - 10)
+    assert played.begun == [("a", 1)]
+    await trio.sleep(3600)
+    assert played.begun == [("a", 1), ("b", 0)]
+    played.go.set()
+    await trio.sleep(1)
+    rows = [feed.state.backup_schedules[name] for name in "abcd"]
+    assert [(row.last or row.last_verification).error for row in rows] == [""] * 4
+
+
+async def test_a_run_that_gets_no_turn_says_so(world: Any, autojump_clock: Any) -> None:
+    feed, played, proposer, _ = world
+    await add_schedules(proposer, "a")
+    await add_schedules(proposer, "bc", timeout="1m")
+    await proposer.propose(c.UpdateBackupSchedule(spec("b", volume="b", timeout="2m")))
+    for name, pause_s in zip("abc", (1, 50, 100), strict=True):
+        await proposer.propose(c.TriggerBackup(name))
+        await trio.sleep(pause_s)
+    assert played.begun == [("a", 1), ("b", 1)], "a short timeout shortens the wait for a spare slot"
+    assert feed.state.backup_schedules["c"].last.error.startswith("not begun within 1m: node n1 was busy")
+
+
+@pytest.mark.parametrize(("crashes", "pause_s"), [(1, 10), (3, 300), (50, 3600)])
+async def test_interrupted_runs_back_off_after_crashes(
+    nursery: trio.Nursery, autojump_clock: Any, crashes: int, pause_s: float
+) -> None:
+    feed, played = feed_with(), PlayedBackups()
+    proposer: Any = Shaky(feed.fsm)
+    await add_schedules(proposer, "abc")
+    feed.accepted(c.TriggerBackup("a"), c.BeginVerification("b"))
+    played.go.set()
+    nursery.start_soon(BackupRunner("n1", feed.fsm, proposer, played, trio.lowlevel.checkpoint, crashes=crashes).run)
+    await trio.sleep(1)
+    await proposer.propose(c.TriggerBackup("c"))
+    await trio.sleep(pause_s - 2)
+    assert played.begun == [("c", 1)], "a new run does not wait"
+    await trio.sleep(2)
+    assert sorted(played.begun) == [("a", 1), ("b", 0), ("c", 1)]

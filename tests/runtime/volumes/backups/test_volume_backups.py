@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 from msgspec.structs import replace
 from nacl.pwhash import argon2id
 
@@ -33,10 +34,11 @@ from consensus.model.backup import (
 )
 from consensus.model.volume import Volume
 from consensus.store.state import State
-from runtime.volumes import sealing
+from runtime.volumes import key_derivation, sealing
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.stored_pieces import WritingKeys
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
 from runtime.volumes.sealing import MAGIC, SealBroken, Sealer, opened
@@ -471,3 +473,62 @@ async def test_an_endpoint_that_the_library_refuses_fails_only_its_backup():
     store = S3Store(S3Target(bucket="backups", endpoint="http://xn--.test", access_key_id="id"), "secret", "nightly")
     with pytest.raises(StoreError, match="endpoint"):
         await store.stored()
+
+
+@pytest.mark.slow
+async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    derived, run_child = [], key_derivation._run_child
+    monkeypatch.setattr(key_derivation, "_run_child", lambda *request: derived.append(request) or run_child(*request))
+    for number, incremental in enumerate([False, False, True, True], 1):
+        schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
+        made = await node.backups.make(schedule, run(number))
+        await node.backups.verify("nightly")
+    await spoil_and_restore(node, made.stored)
+    starts = [path.read_bytes()[len(MAGIC) :] for path in (tmp_path / "nightly").rglob("*.sealed*")]
+    assert (len(derived), len({start[:16] for start in starts}), len({start[16:40] for start in starts})) == (1, 1, 6)
+
+
+@pytest.mark.slow
+async def test_namespaces_passphrases_and_daemons_share_no_salt() -> None:
+    keys = WritingKeys()
+    found = [await keys.find("a", b"p"), await keys.find("b", b"p"), await keys.find("a", b"q")]
+    assert len({key.salt for key in (*found, await WritingKeys().find("a", b"p"))}) == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("incremental", [False, True])
+async def test_a_lack_of_memory_for_the_key_is_not_reported_as_damage(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, incremental: bool
+) -> None:
+    def fail(*_: object) -> bytes:
+        raise key_derivation.DerivationFailed("no memory")
+
+    schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
+    made = await node.backups.make(schedule, run(1))
+    monkeypatch.setattr(key_derivation, "derive", fail)
+    with pytest.raises(StoreError, match=r"^no memory"):
+        await node.backups.make(schedule, run(2))
+    for read in (lambda: node.backups.verify("nightly"), lambda: node.backups.restore("nightly", made.stored, "v")):
+        with pytest.raises(BackupStoreFailed, match=r"^no memory"):
+            await read()
+
+
+async def test_downloads_take_turns_and_hold_up_no_restore(node: Node, tmp_path: Path) -> None:
+    made = await node.backups.make(node.scheduled(DirectoryTarget(path=str(tmp_path))), run(1))
+    opened_ones = []
+
+    async def stall(read: Any) -> None:
+        async with read("nightly", made.stored):
+            opened_ones.append(read.__name__)
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        for read in [node.backups.download] * 3 + [node.backups.read] * 3:
+            nursery.start_soon(stall, read)
+        while len(opened_ones) < 2:
+            await trio.testing.wait_all_tasks_blocked(0.05)
+        await trio.testing.wait_all_threads_completed()
+        nursery.cancel_scope.cancel()
+    assert sorted(opened_ones) == ["download", "read"]

@@ -1,0 +1,100 @@
+"""Notices that a node's daemon keeps crashing, and raises an alert.
+
+A file in the data directory exists from a daemon's start until it has stopped in order. So a daemon that finds the file
+follows one that was killed, failed, or lost its machine's power. The file has the times of such starts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+
+from consensus import clock, durable
+from consensus.log.features import ALERT_KINDS_SINCE
+from consensus.model.alert import AlertKind, Severity
+from consensus.queries.alerts import Problem, match_alert
+from consensus.replica.attempts import try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+
+log = structlog.get_logger()
+
+FILE = "crashes.json"
+REMEMBERED_S = 6 * 3600.0
+"""Longer than the longest pause of interrupted work, which would otherwise become short again."""
+LOOP_CRASHES, LOOP_S = 3, 3600.0
+"""So many crashes within this time are a loop."""
+STABLE_S = 300.0
+"""A loop has ended when a daemon has run for so long."""
+_MOST_CRASHES = 100
+_RETRY_S = 2.0
+_KIND = AlertKind.DAEMON_RESTARTING
+
+
+def record_start(data_dir: Path, now_s: float) -> list[float]:
+    """Return the ages of the recent crashes in seconds; none if the last daemon stopped in order. Blocks."""
+    path, times_s = data_dir / FILE, list[float]()
+    try:
+        earlier_s = msgspec.json.decode(path.read_bytes() or b"[]", type=list[float])
+        times_s = [*(at_s for at_s in earlier_s if abs(now_s - at_s) < REMEMBERED_S), now_s][-_MOST_CRASHES:]
+    except FileNotFoundError:
+        pass
+    except (OSError, msgspec.DecodeError) as error:
+        log.warning("crashes_not_read", reason=str(error))
+        times_s = [now_s]
+    try:
+        durable.write(path, msgspec.json.encode(times_s))
+    except OSError as error:
+        # A daemon must start on a full disk, too.
+        log.warning("crashes_not_recorded", reason=str(error))
+    return [abs(now_s - at_s) for at_s in times_s]
+
+
+def record_stop(data_dir: Path) -> None:
+    try:
+        (data_dir / FILE).unlink(missing_ok=True)
+    except OSError as error:
+        log.warning("crashes_not_recorded", reason=str(error))
+
+
+class Crashes:
+    """The recent crashes before this daemon's start, from the result of `record_start`."""
+
+    def __init__(self, ages_s: Sequence[float]) -> None:
+        self.count = len(ages_s)
+        self._in_loop = sum(age_s < LOOP_S for age_s in ages_s)
+        self.stable_at_s = trio.current_time() + STABLE_S
+
+    def describe_loop(self) -> str:
+        """Return "" unless the daemon keeps crashing."""
+        if self._in_loop < LOOP_CRASHES or trio.current_time() >= self.stable_at_s:
+            return ""
+        return f"has crashed {self._in_loop} times within an hour"
+
+
+async def report_crashes(
+    node_id: str, crashes: Crashes, fsm: StateMachine, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
+) -> None:
+    """Keep the alert raised during a loop of crashes. Returns once the loop and its alert have ended."""
+    await caught_up()
+    while True:
+        state, problem = fsm.state, None
+        if (
+            (loop := crashes.describe_loop())
+            and node_id in state.nodes
+            and state.feature_level >= ALERT_KINDS_SINCE[_KIND]
+        ):
+            message = (
+                f"the daemon of node {node_id} {loop}; on that machine, `journalctl -u hivemind` shows its errors, and"
+                " `journalctl -k` whether it was killed for lack of memory"
+            )
+            problem = Problem(Severity.CRITICAL, f"node/{node_id}", message)
+        if commands := list(match_alert(state, _KIND, node_id, problem, clock.now_s())):
+            await try_commands(proposer, commands)
+        elif not loop:
+            return
+        await trio.sleep(_RETRY_S)

@@ -1,0 +1,148 @@
+"""Finds out that the kernel has killed a process because this node, or all of its containers together, lacked memory.
+
+A container that exceeds its own limit does not count. The kernel's log tells of the whole machine. Control groups tell
+of the containers' common limit, and of a machine that is itself a container with a limit.
+
+Sources: Linux, Documentation/ABI/testing/dev-kmsg and mm/oom_kill.c; admin guide, cgroup-v2 ("memory.events.local") and
+cgroup-v1/memory ("OOM Control").
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import structlog
+from msgspec import Struct
+
+from runtime.engine.cgroups import Cgroups
+from runtime.engine.reserve import GROUP, SLICE
+
+log = structlog.get_logger()
+
+LOOK_BACK_S = 120.0
+"""Covers the time from the kill of a daemon to the start of the next one."""
+_KILL = re.compile(
+    rb"^[0-7],\d+,(\d+),[^;\n]*;Out of memory[^:\n]*: Killed process \d+ \(([^\n]{1,64}?)\) ", re.MULTILINE
+)
+"""Priorities above 7 are those of programs. Kills at the limit of a group begin with "Memory cgroup"."""
+_RECORD_BYTES = 8192
+
+
+class OomKill(Struct, frozen=True):
+    """`of_containers`: whether their common limit was reached. `process`: the name of the killed one, if known."""
+
+    of_containers: bool
+    process: str = ""
+
+
+class OomKills:
+    """Watches from its creation until `close`. With `look_back`, it also finds the machine's kills shortly before."""
+
+    def __init__(self, *, look_back: bool, cgroups: Cgroups | None = None, kernel_log: str = "/dev/kmsg") -> None:
+        cgroups = cgroups or Cgroups()
+        counter = _CounterV2 if cgroups.is_unified else _CounterV1
+        self._machine, *self._containers = (counter(cgroups.folder("memory", group)) for group in ("", GROUP, SLICE))
+        self._since_s = time.monotonic() - LOOK_BACK_S if look_back else 0.0
+        self._log: int | None = None
+        try:
+            self._log = os.open(kernel_log, os.O_RDONLY | os.O_NONBLOCK)
+            if not look_back:
+                os.lseek(self._log, 0, os.SEEK_END)
+        except OSError as error:
+            log.info("kernel_log_not_read", reason=str(error), effect="no alert if the machine runs out of memory")
+
+    def poll(self) -> OomKill | None:
+        """Return the most telling kill since the last call. It only reads from the kernel's memory."""
+        process, of_machine = self._read_log(), self._machine.poll()
+        of_containers = [counter.poll() for counter in self._containers]
+        if process or of_machine:
+            return OomKill(of_containers=False, process=process)
+        return OomKill(of_containers=True) if any(of_containers) else None
+
+    def _read_log(self) -> str:
+        process = ""
+        while self._log is not None:
+            try:
+                record = os.read(self._log, _RECORD_BYTES)
+            except BrokenPipeError:
+                continue  # The kernel has overwritten records that were not read yet.
+            except BlockingIOError:
+                break
+            if not record:
+                break
+            for at_us, name in _KILL.findall(record):
+                if int(at_us) / 1e6 >= self._since_s:
+                    process = name.decode(errors="replace")
+        return process
+
+    def close(self) -> None:
+        for counter in (self._machine, *self._containers):
+            counter.close()
+        if self._log is not None:
+            os.close(self._log)
+
+
+class _CounterV2:
+    """Tells when a group has reached its own limit. The group may come and go."""
+
+    def __init__(self, folder: Path) -> None:
+        self._file = folder / "memory.events.local"
+        self._count = self._read()
+
+    def _read(self) -> int:
+        try:
+            lines = self._file.read_text().splitlines()
+        except OSError:
+            return 0
+        return next((int(line.split()[1]) for line in lines if line.startswith("oom ")), 0)
+
+    def poll(self) -> bool:
+        before, self._count = self._count, self._read()
+        return self._count > before
+
+    def close(self) -> None:
+        """It holds no file open."""
+
+
+class _CounterV1:
+    """As `_CounterV2`, but also for the limits of the groups above. Version 1 has no counter, only a notification."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._events: int | None = None
+        self._inode = 0
+        self.poll()
+
+    def poll(self) -> bool:
+        try:
+            inode = self._folder.stat().st_ino
+        except OSError:
+            inode = 0
+        if inode != self._inode:
+            # The removal of a group is notified like a kill.
+            self.close()
+            self._inode, self._events = inode, self._subscribe() if inode else None
+        if self._events is not None:
+            with suppress(BlockingIOError):
+                return os.eventfd_read(self._events) > 0
+        return False
+
+    def _subscribe(self) -> int | None:
+        events = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        try:
+            with (self._folder / "memory.oom_control").open("rb") as control:
+                (self._folder / "cgroup.event_control").write_text(f"{events} {control.fileno()}")
+        except OSError as error:
+            log.info("cgroup_not_watched", cgroup=str(self._folder), reason=str(error))
+            os.close(events)
+            return None
+        return events
+
+    def close(self) -> None:
+        if self._events is not None:
+            os.close(self._events)
+            self._events = None

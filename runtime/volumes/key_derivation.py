@@ -1,0 +1,73 @@
+"""Derives keys from passphrases by argon2id, one at a time, and remembers them.
+
+The memory that a derivation takes is about all that a small server has to spare. So it runs in a child process, which
+the kernel kills before any container or the daemon if memory runs out. The lock and the cache belong to the process,
+because the memory that they protect does.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+import threading
+from collections import OrderedDict
+
+KEY_BYTES = 32
+_MOST_KEYS = 1024
+_CHILD = """
+import contextlib, json, sys
+with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+    file.write("1000")
+sys.path[:], size, passphrase, salt, operations, memory = json.load(sys.stdin)
+from nacl.pwhash.argon2id import kdf
+print(kdf(size, bytes.fromhex(passphrase), bytes.fromhex(salt), opslimit=operations, memlimit=memory).hex())
+"""
+
+_Request = tuple[bytes, bytes, int, int]
+_keys: OrderedDict[_Request, bytes] = OrderedDict()
+"""The most recently used key is last."""
+_keys_lock, _child_lock = threading.Lock(), threading.Lock()
+
+
+class DerivationFailed(Exception):
+    """The message says why, usually for lack of memory."""
+
+
+def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
+    """Return the key. A known one is returned at once; another blocks for its turn. Raises DerivationFailed."""
+    request = passphrase, salt, operations, memory_bytes
+    if (key := _recall(request)) is not None:
+        return key
+    with _child_lock:
+        key = _recall(request) or _run_child(*request)
+        with _keys_lock:
+            _keys[request] = key
+            if len(_keys) > _MOST_KEYS:
+                _keys.popitem(last=False)
+    return key
+
+
+def _recall(request: _Request) -> bytes | None:
+    with _keys_lock:
+        if request in _keys:
+            _keys.move_to_end(request)
+        return _keys.get(request)
+
+
+def _run_child(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
+    request = json.dumps([sys.path, KEY_BYTES, passphrase.hex(), salt.hex(), operations, memory_bytes])
+    failure = f"the key was not derived from the passphrase, which needs {memory_bytes >> 20} MiB of free memory"
+    try:
+        done = subprocess.run(
+            [sys.executable, "-I", "-S", "-c", _CHILD], input=request, capture_output=True, text=True, check=False
+        )
+    except OSError as error:
+        raise DerivationFailed(f"{failure}: {error}") from error
+    if done.returncode == -signal.SIGKILL:
+        raise DerivationFailed(f"{failure}: its process was killed")
+    if done.returncode != 0:
+        reason = done.stderr.strip().rpartition("\n")[2] or f"status {done.returncode}"
+        raise DerivationFailed(f"{failure}: {reason}")
+    return bytes.fromhex(done.stdout)
