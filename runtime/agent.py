@@ -22,6 +22,8 @@ from consensus.model.node import NodeFacts
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.awaited_ports import find_awaited_ports
+from consensus.queries.endings import must_complete
+from consensus.queries.singletons import needs_listener_check
 from consensus.queries.volume_groups import find_policy, list_task_groups
 from consensus.queries.writers import find_contested_volume, follows_when_ready
 from consensus.replica.proposer import Proposer
@@ -182,7 +184,7 @@ class Agent:
         self._rechecked: set[str] | None = None
         """The services whose health checks may differ from `_service_checks`; None: any."""
         self._service_checks: dict[str, ServiceCheck] = {}
-        self._is_observed = False
+        self._feature_level = 0
         self._dismissed = False
         self._followed = Units("container")
 
@@ -346,8 +348,8 @@ class Agent:
     def _reconcile(self, tasks: TaskDriver) -> None:
         """Feed the changes of the cluster's state to the lifecycles of the tasks concerned."""
         state = self._fsm.state
-        was_observed, self._is_observed = self._is_observed, state.feature_level >= MEASURED_STATES
-        checks_changed = self._note_service_checks(state) or self._is_observed != was_observed
+        level, self._feature_level = self._feature_level, state.feature_level
+        checks_changed = self._note_service_checks(state) or level != state.feature_level
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
             changed = dict.fromkeys((*self._known, *(task.id for task in state.list_node_tasks(self._node_id))))
@@ -361,8 +363,17 @@ class Agent:
             if check_changed or task is not known or task_id in self._respecified:
                 self._respecified.discard(task_id)
                 spec, checks = numbered(state.resolve_spec(task)), self._checks_of(state, task)
-                has_mirrors = _may_have_mirrors(state, task)
-                desired = Desired(task, spec, checks, self._is_observed, find_awaited_ports(state, task), has_mirrors)
+                app = state.apps.get(task.app)
+                desired = Desired(
+                    task,
+                    spec,
+                    checks,
+                    is_observed=state.feature_level >= MEASURED_STATES,
+                    awaited_ports=find_awaited_ports(state, task),
+                    has_mirrors=_may_have_mirrors(state, task),
+                    reports_listening=needs_listener_check(state, task),
+                    must_complete=app is not None and must_complete(state, app),
+                )
                 self._known[task_id] = task
                 tasks.feed(task_id, desired)
         elif known is not None:

@@ -23,7 +23,10 @@ from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.domain_health import describe_trouble, list_blaming_troubles
 from consensus.queries.endings import list_awaited
 from consensus.queries.progress import Progress, describe_failures, describe_hindrance, list_new_tasks, measure_progress
+from consensus.queries.stop_order import may_run
 from consensus.store.state import State
+
+_LONG_STOP_S = 10.0
 
 _NAMED_CHANGES = 4
 _UNNAMED_FIELDS = ("image", "image_digest", "image_architectures", "replicas")
@@ -271,6 +274,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
         if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
             # If old replicas stop first, there is no new one yet that could say so.
             hindered = sentence(AwaitsApps(tuple(awaited)))
+        hindered = hindered or _describe_long_stop(state, app)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:
         errors = next((describe_trouble(*each) for each in list_blaming_troubles(state, deployment)), "")
@@ -282,6 +286,15 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     if isinstance(strategy, BlueGreen):
         return f"Switching traffic: {counts}", None
     return f"Watching the new replicas: {counts}", None
+
+
+def _describe_long_stop(state: State, app: App) -> str:
+    """Return which replica is stopping, if it may take long enough for a user to wonder; "" otherwise."""
+    for task in state.list_app_tasks(app.name):
+        spec = state.resolve_spec(task)
+        if not task.wanted and may_run(state, task) and spec.stop_grace_period_s > _LONG_STOP_S:
+            return f"the old {task.name} is stopping, which may take {spec.stop_grace_period} (stop_grace_period)"
+    return ""
 
 
 def _describe_unready(state: State, app: App, deployment: Deployment, seen: Progress) -> str:

@@ -7,6 +7,7 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.findings import FindingKind
 from consensus.model.namespace import short
 from consensus.model.task import Task, TaskState
+from consensus.queries.deadline import find_deadline_s
 from consensus.queries.progress import FAILURE_OUTCOMES
 from consensus.store.state import State
 from runtime.health.checkup import READY_WITHIN_S
@@ -26,7 +27,8 @@ def describe_port_wait(state: State, task: Task) -> str:
     is_forward = deployment is not None and deployment.status is DeploymentStatus.IN_PROGRESS
     if deployment is not None and is_forward and task.revision in deployment.new_revisions:
         strategy = deployment.strategy
-        deadline_s = max(deployment.step_at_s, task.created_at_s) + strategy.progress_deadline_s
+        since_s, at_s = deployment.step_at_s, status.started_at_s or task.created_at_s
+        deadline_s = find_deadline_s(state, app, task.revision, strategy, tasks=[task], since_s=since_s, wall_s=at_s)
         # The node's patience ends a rollout only if the program listens elsewhere.
         until_s = min(until_s, deadline_s) if finding.listening else deadline_s
         outcome = f"the update {FAILURE_OUTCOMES[strategy.failure_action]}"

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
+from consensus.log.features import PATIENT_ROLLOUTS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, HookRun
@@ -15,6 +16,8 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import split
 from consensus.model.run import JobRunStatus
 
+_FORMER_TIMEOUT_S = 600.0
+"""The default of version 0.5, whose nodes must apply an entry with the same result."""
 _OWN = (
     "health_check",
     "startup_check",
@@ -41,7 +44,10 @@ def begin_hook(draft: Draft, app: App, deployment: Deployment, name: str) -> Dep
     revision = deployment.old_revision if name == "rollback" else deployment.new_revision
     spec = _spec(draft.state.specs.get((app.name, revision), app.spec), hook, deployment)
     stored = draft.put_spec(spec)
-    run, _ = runs.begin(draft, deployment.id, stored, hook.policy, reason=name, number=len(deployment.hook_runs) + 1)
+    policy = hook.policy
+    if policy.timeout_s is None and draft.state.feature_level < PATIENT_ROLLOUTS:
+        policy = replace(policy, timeout_s=_FORMER_TIMEOUT_S)
+    run, _ = runs.begin(draft, deployment.id, stored, policy, reason=name, number=len(deployment.hook_runs) + 1)
     return replace(deployment, hook_runs=(*deployment.hook_runs, HookRun(name, run.id)))
 
 

@@ -29,6 +29,7 @@ from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary,
 from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
+from consensus.queries.singletons import is_singleton
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 
@@ -137,6 +138,10 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         deployment = replace(deployment, strategy=_in_place(requested))
     if draft.state.feature_level >= ENDING_APPS and isinstance(deployment.strategy, RollingUpdate | Simple):
         deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
+    strategy = deployment.strategy
+    if not same and isinstance(strategy, RollingUpdate) and is_singleton(draft.state, app, specs[0], strategy):
+        # The order is stored, because it must also hold for a rollback, when the observed replica is gone.
+        deployment = replace(deployment, strategy=replace(strategy, order="stop-first"))
     hooks = deployment.strategy.hooks
     is_migration = hooks is not None and hooks.pre is not None and not deployment.reason
     if app.standby is not None and not same and _returns_to_standby(draft, app, deployment, specs[0]):

@@ -10,7 +10,7 @@ from consensus.apply import run, versions
 from consensus.apply.draft import Draft
 from consensus.apply.volume import bind_first
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
-from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE
+from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
 from consensus.model.app import App
 from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
@@ -209,7 +209,16 @@ def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
         task = draft.state.tasks.get(task_id)
         if task is not None and task.node_id == node.id and task.desired_state is DesiredState.REMOVED:
             forget(draft, task, recreate=False)
+            _note_stop(draft, task)
     return Done()
+
+
+def _note_stop(draft: Draft, task: Task) -> None:
+    """Restart the deadline of the app's deployment. Its version stays, so decisions that are under way still hold."""
+    app = draft.state.apps.get(task.app)
+    deployment = None if app is None else draft.state.find_deployment(app)
+    if deployment is not None and draft.state.feature_level >= PATIENT_ROLLOUTS:
+        draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
 
 
 def _refuse_lost(node_id: str, status: NodeStatus) -> Refusal:
@@ -221,6 +230,8 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
     is_up = task.serving or task.is_recycling
     if is_up is not (old.serving or old.is_recycling):
         task = replace(task, serving_since_s=draft.time_s if is_up else None)
+        if task.first_served_at_s is None and not is_up and draft.state.feature_level >= PATIENT_ROLLOUTS:
+            task = replace(task, first_served_at_s=old.serving_since_s)
     draft.put_task(task)
     before, status = old.status, task.status
     if status.engine_id is not None and status.engine_id != before.engine_id:

@@ -265,6 +265,9 @@ ORDERED_PUSHES = 4
 """From this level on, a webhook that arrives out of order begins a run with the head of the branch."""
 GIT_STACKS = 4
 """From this level on, a pipeline can deploy a stack."""
+PATIENT_ROLLOUTS = 6
+"""Rollouts record the progress that their deadline needs, hooks have no default timeout, and the single replica of a
+compose service that listens on no port stops before its successor starts."""
 FINDINGS = 5
 """From this level on, tasks have findings, cloud machines a stage, and closed domains their reasons."""
 AWAITED_REPLICAS = 5
@@ -593,6 +596,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (IssueCertificate, "directory"): 4,
     (TaskStatus, "findings"): FINDINGS,
     (TaskStatus, "excused_restarts"): 6,
+    (TaskStatus, "listens"): PATIENT_ROLLOUTS,
     (NodeCondition, "domains"): FINDINGS,
     (CloudMachine, "stage"): FINDINGS,
     (CloudMachine, "failure"): FINDINGS,

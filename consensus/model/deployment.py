@@ -105,6 +105,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         forced: whether the rollback stops new replicas although old ones do not serve, because it took too long.
         reason: why the leader created it; "" for a user's deployment.
         data_versions: the newest versions of the app's secrets and configs when it began, as in `App`.
+        stopped_at_s: when a replaced replica last finished stopping; 0 if none has, and below feature level 6.
     """
 
     id: str
@@ -138,6 +139,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     failed_replicas: tuple[FailedReplica, ...] = ()
     reason: str = ""
     data_versions: dict[str, int] = field(default_factory=dict)
+    stopped_at_s: float = 0.0
 
     def run_of_hook(self, name: str) -> str | None:
         """The run of the hook; None if it has not started."""

@@ -12,8 +12,6 @@ from consensus.model.image import Architectures, Digest, digest_problems
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.run import RunPolicy
 
-HOOK_TIMEOUT_S = 600.0
-
 
 class Hook(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """A command that runs in its own container, with the environment and volumes of the app's new spec (for `rollback`:
@@ -25,7 +23,7 @@ class Hook(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
         image_digest: the digest of `image`, as for an app.
         image_architectures: the architectures of `image`, as for an app.
         env: more variables than the app's.
-        timeout: for all attempts together; by default ten minutes.
+        timeout: for all attempts together; by default there is no limit.
         retries: how many more attempts are made after a failure.
     """
 
@@ -43,7 +41,7 @@ class Hook(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
     @property
     def policy(self) -> RunPolicy:
-        timeout_s = HOOK_TIMEOUT_S if self.timeout is None else duration_s(self.timeout)
+        timeout_s = None if self.timeout is None else duration_s(self.timeout)
         return RunPolicy(backoff_limit=self.retries, retry_delay_s=1.0, timeout_s=timeout_s)
 
 

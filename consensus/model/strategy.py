@@ -51,7 +51,8 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     Attributes:
         min_healthy: how long a new replica must serve before it counts; by default 0.5 s, or with a health check until
             the first success.
-        progress_deadline: how long an update may make no progress before it fails; by default 10 minutes.
+        progress_deadline: how long an update may make no progress before it fails; by default 10 minutes. A running
+            migration and a replica within its `stop_grace_period` count as progress.
         max_failure_ratio: the share of new replicas that may fail; by default none.
         on_failure: what happens after a failure; by default `rollback`.
         hooks: commands that run once, before or after the update.
@@ -73,6 +74,11 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def progress_deadline_s(self) -> float:
         """By default 10 minutes, as in Kubernetes."""
         return 600.0 if self.progress_deadline is None else duration_s(self.progress_deadline)
+
+    @property
+    def has_own_deadline(self) -> bool:
+        """Whether the user has chosen `progress_deadline_s`. The default does not cut a longer `start_period` short."""
+        return self.progress_deadline is not None
 
     @property
     def failure_action(self) -> OnFailure:
@@ -148,6 +154,13 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         return self.order == "stop-first"
 
     @property
+    def asks_for_overlap(self) -> bool:
+        """Whether the user's settings can only be met by starting new replicas before old ones stop."""
+        if self.order is not None:
+            return not self.stop_first
+        return bool(self.max_surge and amount(self.max_surge, 100, up=True)) or self.max_unavailable in (0, "0", "0%")
+
+    @property
     def side_by_side(self) -> str:
         return "order: start-first" if self.order == "start-first" else ""
 
@@ -208,6 +221,10 @@ class BlueGreen(BaseStrategy, frozen=True, tag_field="type", tag="blue-green"):
     verification_timeout: Duration | None = None
     keep_old: Duration | None = None
     promotion: Literal["health", "manual"] | None = None
+
+    @property
+    def has_own_deadline(self) -> bool:
+        return self.progress_deadline is not None or self.verification_timeout is not None
 
     @property
     def progress_deadline_s(self) -> float:

@@ -91,6 +91,8 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
             level 5.
         excused_restarts: the `restart_count` of the run that follows the last clean exit, which is one with code 0
             after a steady run. Restarts up to this one do not count as failures. 0 below feature level 6.
+        listens: whether the replica has listened on a port that other containers can reach. None if it was not checked
+            (consensus/queries/singletons.py).
     """
 
     state: TaskState = TaskState.PENDING
@@ -110,6 +112,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     final: bool = False
     findings: Findings | None = None
     excused_restarts: int = 0
+    listens: bool | None = None
 
     @property
     def unexpected_restarts(self) -> int:
@@ -198,6 +201,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         revision: the log index at which the spec was stored. (app, revision) is the key of the spec.
         placement_message: why the task has no node.
         serving_since_s: when the task last began to serve; None while it does not. Recycling does not reset it.
+        first_served_at_s: when the task first began to serve, if it has stopped serving since; from feature level 6.
         run: the id of the run that the task is an attempt of; "" for a replica. An attempt starts only once, and stays
             on its node until the run is forgotten.
         bound_to: the only node that the task may run on; "" for any.
@@ -222,6 +226,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     bound_to: str = ""
     waits_for: Wait | None = None
     containers: dict[str, TaskStatus] = field(default_factory=dict)
+    first_served_at_s: float | None = None
 
     def as_endpoint(self, service: str) -> Task:
         """The task without the results of the checks of other services than `service`; "" is the app's own."""

@@ -35,7 +35,8 @@ owners.py           whether an object may act for its owner; delegates.py: the o
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
 undo.py             the copies that are kept to undo a restore or a deploy
 previews.py         what is due for the previews of pull requests
-progress.py         the progress of a deployment
+progress.py         the progress of a deployment; deadline.py: when it fails for lack of progress
+singletons.py       compose services whose replica stops before its successor starts
 provider_users.py   the users who log in at an OpenID Connect provider
 second_factors.py   who has a second factor, and who must set one up
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one

@@ -87,6 +87,17 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     return [awaited for awaited in measured if awaited is not None]
 
 
+def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
+    """Return the existing apps that this revision waits for, directly or through other apps."""
+    found, unvisited = dict[str, App](), [(app.name, revision)]
+    while unvisited:
+        for awaited in list_awaited(state, *unvisited.pop()):
+            if awaited.name not in found and awaited.name in state.apps:
+                found[awaited.name] = state.apps[awaited.name]
+                unvisited.append((awaited.name, _get_coming_revision(state, found[awaited.name])))
+    return list(found.values())
+
+
 def list_dependency_replicas(state: State, app: App) -> list[Task]:
     """Return the replicas of the apps that the app's next revision depends on, directly or through other apps."""
     names = dict.fromkeys(each.app for each in list_indirect_dependencies(state, [app.name]))

@@ -9,14 +9,13 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
-from consensus.queries.endings import has_ended, list_dependency_replicas, must_complete
+from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, trust_time_s
+from consensus.queries.endings import has_ended, must_complete
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
 FAILURE_OUTCOMES = {"rollback": "is rolled back", "pause": "is paused", "continue": "goes on without it"}
 """What becomes of a deployment with a replica that fails, by the strategy's `failure_action`."""
-CLOCK_SKEW_S = 5.0
-"""The clocks of nodes with NTP differ by less. A node whose clock differs by more must not delay rollouts."""
 
 
 class Progress(Struct, frozen=True, kw_only=True):
@@ -28,7 +27,7 @@ class Progress(Struct, frozen=True, kw_only=True):
         failing: how many of them fail, without those that a manual promotion accepted.
         unplaced: the first new replica that has no node but a reason for that, or None.
         counts_next_at_s: when the next serving replica will have served for `min_healthy`; infinite if there is none.
-        moved_at_s: when the step last made progress.
+        deadline_at_s: when the step fails unless it makes progress.
         steady_at_s: since when all counted replicas have served.
     """
 
@@ -37,7 +36,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     failing: int
     unplaced: Task | None
     counts_next_at_s: float
-    moved_at_s: float
+    deadline_at_s: float
     steady_at_s: float
 
 
@@ -63,10 +62,7 @@ def find_serving_since_s(task: Task, wall_s: float) -> float:
 
     If that clock is wrong, since the task was created.
     """
-    since_s = task.serving_since_s
-    if since_s is None or not task.created_at_s - CLOCK_SKEW_S <= since_s <= wall_s + CLOCK_SKEW_S:
-        return task.created_at_s
-    return since_s
+    return trust_time_s(task, task.serving_since_s, wall_s)
 
 
 def tolerates(deployment: Deployment) -> bool:
@@ -104,19 +100,16 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     wanted = _count_new_wanted(app, deployment)
     down = sum(not task.serving for task in failing)
     counted += down if tolerates(deployment) else min(down, _may_fail(deployment, wanted))
-    # New replicas wait for the updates of their dependencies, so the progress of those counts too.
-    awaited = list_dependency_replicas(state, app) if deployment.new_revisions and counted < wanted else []
-    begun_s = deployment.started_at_s or 0.0
-    awaited_since = [
-        find_serving_since_s(task, wall_s) for task in awaited if task.created_at_s >= begun_s - CLOCK_SKEW_S
-    ]
+    revision = deployment.new_revision if deployment.new_revisions else app.revision
     return Progress(
         wanted=wanted,
         counted=counted,
         failing=max(0, len(failing) - deployment.forgiven),
         unplaced=next((task for task in tasks if task.node_id is None and task.placement_message), None),
         counts_next_at_s=min((at_s for at_s in count_at_s if at_s > wall_s), default=float("inf")),
-        moved_at_s=max([deployment.step_at_s, *since, *awaited_since, *(task.created_at_s for task in tasks)]),
+        deadline_at_s=find_deadline_s(
+            state, app, revision, strategy, tasks=tasks, since_s=deployment.step_at_s, wall_s=wall_s
+        ),
         steady_at_s=max(
             [*([] if deployment.promoted or step_is_ahead else [deployment.step_at_s]), *since], default=0.0
         ),
@@ -185,6 +178,6 @@ def describe_hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
         elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
             keeper = "min_available"
     held = f", and no old replica stops first, since {keeper} lets none be missing" if keeper else ""
-    until = format_utc(seen.moved_at_s + strategy.progress_deadline_s)
+    until = format_utc(seen.deadline_at_s)
     outcome = FAILURE_OUTCOMES[strategy.failure_action]
     return f"{unplaced.placement_message}{held}; awaited until {until}, then it {outcome}"

@@ -65,7 +65,7 @@ def _map_ending_dependents(state: State, needed: str, namespace: str) -> dict[st
     longest_s = {}
     for name in {*stopped, *deleted}:
         specs = (state.specs[key] for key in state.find(lookups.SPECS_BY_OWNER, name))
-        if times_s := [_compute_longest_stop_s(s) for s in specs if s.depends_on and s.namespace == namespace]:
+        if times_s := [compute_longest_stop_s(s) for s in specs if s.depends_on and s.namespace == namespace]:
             longest_s[name] = max(times_s)
     return longest_s
 
@@ -78,6 +78,6 @@ def may_run(state: State, task: Task) -> bool:
     return not all(status.state.terminal for status in (task.status, *task.containers.values()))
 
 
-def _compute_longest_stop_s(spec: AppSpec) -> float:
+def compute_longest_stop_s(spec: AppSpec) -> float:
     """Open requests of the proxy, the main container and each sidecar get the grace period, one after the other."""
     return spec.drain_timeout_s + spec.stop_grace_period_s * (bool(spec.routes) + 1 + len(spec.sidecars)) + SLACK_S

@@ -15,6 +15,7 @@ from consensus.commands import RemoveNode, SetMaintenance
 from consensus.log.features import FIELDS_SINCE
 from consensus.queries.addresses import list_departing
 from consensus.queries.leaving import explain_last
+from consensus.queries.stop_order import compute_longest_stop_s
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.attempts import try_command
@@ -115,7 +116,9 @@ class Leaving:
         await self._until_agreed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
         if not await self._until_volumes_moved():
             return False
-        with trio.move_on_after(DRAIN_TIMEOUT_S) as scope:
+        state = self._fsm.state
+        stops_s = (compute_longest_stop_s(state.resolve_spec(task)) for task in state.list_node_tasks(self._node_id))
+        with trio.move_on_after(DRAIN_TIMEOUT_S + max(stops_s, default=0.0)) as scope:
             await self._until_empty()
         if scope.cancelled_caught:
             log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])

@@ -8,6 +8,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.strategy import RollingUpdate, Simple, Strategy, amount
 from consensus.queries.progress import is_within_ratio
+from consensus.queries.singletons import is_singleton
 from consensus.store.state import State
 
 
@@ -32,10 +33,12 @@ class Limits(Struct, frozen=True):
 def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
     """The limits of the deployment's strategy. Restarts and drains replace one replica at a time.
 
-    Replicas that must not run twice (`keep_lost`) stop first.
+    Replicas that must not run twice (`keep_lost`) stop first, and so does a singleton that is restarted. In a drain,
+    a singleton stays until its successor serves, because there may be no node for one.
     """
     if deployment is None:
-        return Limits(0, 1, stop_first=True) if app.spec.keep_lost else Limits()
+        stops_first = app.spec.keep_lost or _restarts_singleton(state, app)
+        return Limits(0, 1, stop_first=True) if stops_first else Limits()
     replicas = max(1, app.spec.replicas)
     back = deployment.status is DeploymentStatus.ROLLING_BACK
     strategy = deployment.strategy
@@ -55,6 +58,12 @@ def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
             surge = surge or (0 if unavailable else 1)
         return Limits(surge, unavailable, strategy.stop_first, give_way=back, accept_failing=accept)
     return Limits(max(1, amount("25%", replicas, up=True)), 0, give_way=back, accept_failing=accept)
+
+
+def _restarts_singleton(state: State, app: App) -> bool:
+    return is_singleton(state, app, app.spec, app.spec.update_strategy) and any(
+        task.generation < app.generation for task in state.list_app_tasks(app.name)
+    )
 
 
 def _starts_first(strategy: Strategy) -> bool:

@@ -14,9 +14,10 @@ from consensus.commands import AssignPipelineRun, EndPipelineRun
 from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.node import NodeStatus
-from consensus.model.pipeline import Pipeline, PipelineDeployment
+from consensus.model.pipeline import PipelineDeployment
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.quantity import duration_s
+from consensus.queries.deadline import find_first_start_deadline_s
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.pipeline_turns import Turns
@@ -28,8 +29,6 @@ from runtime.supervision.containment import contained
 RUNS_PER_NODE = 2
 """Builds take what a node has, and apps run there, too."""
 MOST_ATTEMPTS = 3
-FIRST_DEPLOY_S = 600.0
-"""How long the replicas of a new app may take to serve, unless its strategy says so."""
 WAIT_S = 600.0
 """How long a run waits for a node that could execute it, since the last one was lost."""
 _NEVER = float("inf")
@@ -148,12 +147,8 @@ def _deployed(state: State, run: PipelineRun, wall_s: float, watch_s: float) -> 
     app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
     if app is None:
         return _end(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
-    return _serving(state, run, app, _deadline_s(pipeline, app), wall_s, watch_s)
-
-
-def _deadline_s(pipeline: Pipeline, app: App) -> float:
     strategy = (pipeline.spec.deployment_config or PipelineDeployment()).strategy
-    return app.created_at_s + (FIRST_DEPLOY_S if strategy is None else strategy.progress_deadline_s)
+    return _serving(state, run, app, find_first_start_deadline_s(state, app, wall_s, strategy), wall_s, watch_s)
 
 
 def _serving(

@@ -47,8 +47,7 @@ def _left_behind(state: State, name: str) -> list[str]:
 
 def _still_stopping(state: State, app: App) -> frozenset[int]:
     """Slots whose old replica is still stopping and must be gone before the next one starts."""
-    deployment = state.find_deployment(app)
-    if not app.spec.keep_lost and (deployment is None or not limits_of(state, app, deployment).stop_first):
+    if not app.spec.keep_lost and not limits_of(state, app, state.find_deployment(app)).stop_first:
         return frozenset()
     return frozenset(task.slot for task in state.list_app_tasks(app.name) if not task.wanted)
 

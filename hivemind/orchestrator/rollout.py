@@ -14,6 +14,7 @@ from consensus.log.features import MEASURED_STATES
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
+from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s
 from consensus.queries.domain_health import (
     describe_trouble,
     find_project,
@@ -22,7 +23,6 @@ from consensus.queries.domain_health import (
 )
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
 from consensus.queries.progress import (
-    CLOCK_SKEW_S,
     Progress,
     describe_closed_route,
     describe_failures,
@@ -111,12 +111,11 @@ def _decide_forward(state: State, app: App, deployment: Deployment, wall_s: floa
     seen = measure_progress(state, app, deployment, wall_s)
     # In an A/B test, a variant that fails has lost, so the step need not wait for it.
     complete = _complete(state, app, deployment, seen) or (is_still_testing(deployment) and seen.failing > 0)
-    deadline_s = seen.moved_at_s + deployment.strategy.progress_deadline_s
-    late = not complete and wall_s >= deadline_s
+    late = not complete and wall_s >= seen.deadline_at_s
     if not tolerates(deployment) and (why := _failure(state, app, deployment, seen, late=late)):
         return Move.FAIL, why
     if not complete and not late:
-        return Wait(min(seen.counts_next_at_s, deadline_s))
+        return Wait(min(seen.counts_next_at_s, seen.deadline_at_s))
     return _go_on(state, deployment, seen, wall_s, complete=complete)
 
 
@@ -213,14 +212,15 @@ def _impossible(state: State, app: App, deployment: Deployment) -> str:
 def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
     """A rollback is complete when the old replicas serve and the new ones are gone.
 
-    After `progress_deadline`, it is forced: new replicas stop although old ones do not serve. After the same time
-    again, it completes without the old replicas that cannot be restored, such as those of a lost node.
+    After `progress_deadline` without progress, it is forced: new replicas stop although old ones do not serve. After
+    the same time again, it completes without the old replicas that cannot be restored, such as those of a lost node.
     """
-    patience_s = deployment.strategy.progress_deadline_s
-    deadline_s = deployment.step_at_s + patience_s
-    late = wall_s >= deadline_s
+    strategy, patience_s = deployment.strategy, deployment.strategy.progress_deadline_s
     wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
     old = [task for task in wanted if task.revision == app.revision]
+    since_s = deployment.step_at_s
+    deadline_s = find_deadline_s(state, app, app.revision, strategy, tasks=old, since_s=since_s, wall_s=wall_s)
+    late = wall_s >= deadline_s
     missing = app.spec.replicas - len(old)
     given_up = deployment.forced and wall_s >= deadline_s + patience_s
     if app.standby is None and len(old) == len(wanted) and (missing == 0 or given_up):

@@ -11,6 +11,7 @@ from consensus.model.task import Health
 from runtime.container_access import HealthRecord, HealthReport
 from runtime.engine.base import ContainerState, Engine
 from runtime.health.checkup import HISTORY_LENGTH, CheckName, Checkup, Verdict
+from runtime.health.listener_check import watch_listeners
 from runtime.health.plan import Checks
 from runtime.health.port_check import check_ports
 from runtime.health.port_verdict import PortTarget
@@ -66,6 +67,7 @@ class Prober:
         self._scopes: dict[str, dict[str | None, trio.CancelScope]] = {}
         self._checkups: dict[str, dict[str | None, Checkup]] = {}
         self._port_scopes: dict[str, trio.CancelScope] = {}
+        self._listener_scopes: dict[str, trio.CancelScope] = {}
         self._notes: dict[str, HealthRecord] = {}
 
     def start(
@@ -122,6 +124,23 @@ class Prober:
         if (scope := self._port_scopes.pop(task_id, None)) is not None:
             scope.cancel()
 
+    def start_listener_check(
+        self, nursery: trio.Nursery, task_id: str, container: ContainerState, changed: Callable[[bool], None]
+    ) -> None:
+        """Watch in `nursery` whether a container listens on any port, until it does, or until `stop`."""
+        self._stop_listener_check(task_id)
+        scope = self._listener_scopes[task_id] = trio.CancelScope()
+
+        async def check() -> None:
+            with scope:
+                await keep_running(f"container {task_id}", partial(watch_listeners, container, changed))
+
+        nursery.start_soon(check)
+
+    def _stop_listener_check(self, task_id: str) -> None:
+        if (scope := self._listener_scopes.pop(task_id, None)) is not None:
+            scope.cancel()
+
     def note(self, task_id: str, health: Health, message: str) -> None:
         """Record a health that no probe found: the task runs without a check, or its run has failed."""
         record = HealthRecord(self._now_s(), health, message)
@@ -135,6 +154,7 @@ class Prober:
         """Stop all checks of a task, and forget the results of its services' checks."""
         self._stop(task_id, None)
         self.stop_port_check(task_id)
+        self._stop_listener_check(task_id)
         for service in list(self._checkups.get(task_id, ())):
             if service is not None:
                 self.stop_service(task_id, service)

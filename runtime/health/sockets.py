@@ -18,6 +18,8 @@ from runtime.network.proc_net import list_listeners
 _DOCKER_DNS = IPv4Address("127.0.0.11")
 """Docker's resolver listens in the network of each container."""
 _SAME_START_S = 60.0
+_FIRST_EPHEMERAL_PORT = 32768
+"""UDP clients, such as those of DNS and StatsD, get a port from here on, and look like servers otherwise."""
 
 
 def inspect_sockets(container: ContainerState) -> Sighting | None:
@@ -26,8 +28,7 @@ def inspect_sockets(container: ContainerState) -> Sighting | None:
         return None
     try:
         main = psutil.Process(container.pid)
-        # The pid is another process's if the engine is on another machine, or in another pid namespace.
-        if abs(main.create_time() - (container.started_at_s or 0.0)) > _SAME_START_S:
+        if not _is_main_process(main, container):
             return None
         processes = [main, *main.children(recursive=True)]
         is_shared = container.network_of is not None or _is_own_address(container.address)
@@ -42,6 +43,34 @@ def inspect_sockets(container: ContainerState) -> Sighting | None:
     except (psutil.Error, OSError):
         # The container has just ended, or its processes are another user's.
         return None
+
+
+def is_listening(container: ContainerState) -> bool | None:
+    """Return whether other containers can reach a socket of the replica; None if this daemon cannot tell. Blocks."""
+    if container.pid is None:
+        return None
+    try:
+        main = psutil.Process(container.pid)
+        if not _is_main_process(main, container):
+            return None
+        # In a network of the replica's own, the sockets of its sidecars count too.
+        is_shared = container.address is not None and _is_own_address(container.address)
+        inodes = frozenset(_list_inodes([main, *main.children(recursive=True)])) if is_shared else None
+        return any(
+            (inodes is None or inode in inodes)
+            and (is_shared or not address.is_loopback)
+            and (protocol == "tcp" or port < _FIRST_EPHEMERAL_PORT)
+            for protocol in ("tcp", "udp")
+            for address, port, inode in list_listeners(_read_tables(container.pid, protocol), protocol)
+        )
+    except (psutil.Error, OSError):
+        # The container has just ended, or its processes are another user's.
+        return None
+
+
+def _is_main_process(process: psutil.Process, container: ContainerState) -> bool:
+    """The pid is another process's if the engine is on another machine, or in another pid namespace."""
+    return abs(process.create_time() - (container.started_at_s or 0.0)) <= _SAME_START_S
 
 
 def _is_own_address(address: str) -> bool:

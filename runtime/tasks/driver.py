@@ -30,6 +30,7 @@ from runtime.tasks.effects import (
     ReportRemoved,
     RetryAt,
     Start,
+    StartListenerCheck,
     StartPortCheck,
     StartProbes,
     Stop,
@@ -45,6 +46,7 @@ from runtime.tasks.inputs import (
     EngineBack,
     Failed,
     Input,
+    ListenersChecked,
     LoginsChanged,
     Permitted,
     PortsProbed,
@@ -208,6 +210,10 @@ class TaskDriver:
                 self._start_probes(lifecycle, effect)
             case StartPortCheck():
                 self._start_port_check(lifecycle, effect)
+            case StartListenerCheck(container):
+                self._prober.start_listener_check(
+                    self._nursery, task_id, container, lambda listens: self._feed(lifecycle, ListenersChecked(listens))
+                )
             case StopPortCheck():
                 self._prober.stop_port_check(task_id)
             case StopProbes():

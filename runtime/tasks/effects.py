@@ -116,6 +116,12 @@ class StopPortCheck(Struct, frozen=True):
     """Stop the probes of the awaited ports."""
 
 
+class StartListenerCheck(Struct, frozen=True):
+    """Watch whether the container listens on any port, until it does."""
+
+    container: ContainerState
+
+
 class StopProbes(Struct, frozen=True):
     """Stop all probes of the task."""
 
@@ -155,6 +161,7 @@ Effect = (
     | StartProbes
     | StartPortCheck
     | StopPortCheck
+    | StartListenerCheck
     | StopProbes
     | StopServiceProbes
     | NoteEnd

@@ -20,7 +20,8 @@ class Desired(Struct, frozen=True):
 
     `service_checks` are the health checks of the services of the task's app; "" is its own service. `is_observed` and
     `awaited_ports` are as `is_enabled` and `awaited` of `Observations`. `has_mirrors`: other nodes have copies of the
-    task's volumes, and may have taken them over.
+    task's volumes, and may have taken them over. `reports_listening`: the cluster needs `TaskStatus.listens`.
+    `must_complete`: another app waits for the task's end.
     """
 
     task: Task
@@ -29,6 +30,8 @@ class Desired(Struct, frozen=True):
     is_observed: bool = True
     awaited_ports: AwaitedPorts | None = None
     has_mirrors: bool = False
+    reports_listening: bool = False
+    must_complete: bool = False
 
 
 class Unassigned(Struct, frozen=True):
@@ -149,6 +152,12 @@ class PortsProbed(Struct, frozen=True):
     findings: Findings = ()
 
 
+class ListenersChecked(Struct, frozen=True):
+    """Whether the container listens on a port that other containers can reach."""
+
+    listens: bool
+
+
 class Due(Struct, frozen=True):
     """The time of a RetryAt has come."""
 
@@ -170,5 +179,6 @@ Input = (
     | Progressed
     | Probed
     | PortsProbed
+    | ListenersChecked
     | Due
 )

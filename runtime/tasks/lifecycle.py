@@ -50,6 +50,7 @@ from runtime.tasks.inputs import (
     Failed,
     Fenced,
     Input,
+    ListenersChecked,
     LoginsChanged,
     Permitted,
     PortsProbed,
@@ -63,7 +64,7 @@ from runtime.tasks.inputs import (
 from runtime.tasks.observations import Observations
 from runtime.tasks.pauses import Pauses
 from runtime.tasks.probing import Probing, checks_of, pre_stop_of
-from runtime.tasks.restart_grace import RestartGrace
+from runtime.tasks.restart_grace import RestartGrace, is_docker_style
 from runtime.tasks.restarts import STEADY_AFTER_S, Restarts
 
 _ALIVE = ("running", "paused", "restarting")
@@ -92,6 +93,7 @@ class TaskLifecycle:
         self._spec: AppSpec | None = None
         self._service_checks: Mapping[str, ServiceCheck] = {}
         self._has_mirrors = False
+        self._must_complete = False
         self._restarts: Restarts | None = None
         self._permitted = Permitted(start=False, remove=False)
         # Whether the engine's containers were listed, so that `container` None means that there is none.
@@ -215,6 +217,8 @@ class TaskLifecycle:
                 self._observations.note_ports(Verdict(item.health, item.message, item.findings))
                 if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
                     self._update(health=self._combine(now_s).health)
+            case ListenersChecked(listens):
+                self._update(listens=listens)
             case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | Due():
                 pass
             case _:
@@ -238,6 +242,7 @@ class TaskLifecycle:
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks
         self._last_task, self._has_mirrors = task, desired.has_mirrors
         self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
+        self._observations.reports_listening, self._must_complete = desired.reports_listening, desired.must_complete
         if self._restarts is None:
             self._restarts = Restarts(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)
 
@@ -252,7 +257,7 @@ class TaskLifecycle:
             return
         self._verdict = Verdict(verdict.health, verdict.message, verdict.findings)
         spec = self._spec
-        if spec is not None and self.container is not None and self._restarts_enabled:
+        if spec is not None and self.container is not None and self._restarts_enabled and not self._is_migration:
             self._verdict = self._grace.annotate(self._verdict, spec, self.container)
         self._update(health=self._combine(now_s).health)
         if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
@@ -384,7 +389,12 @@ class TaskLifecycle:
         After a failed `post_start` it is stopped even if it will not be restarted.
         """
         is_due = self.status.health is Health.UNHEALTHY and not self._grace.is_active
-        return is_due and (self._restarts_enabled or self._failed_post_start)
+        return is_due and ((self._restarts_enabled and not self._is_migration) or self._failed_post_start)
+
+    @property
+    def _is_migration(self) -> bool:
+        """Whether only the exit code counts. A migration often inherits the health check of its image's server."""
+        return self._must_complete and self._spec is not None and is_docker_style(self._spec)
 
     @property
     def _failed_post_start(self) -> bool:
@@ -429,6 +439,7 @@ class TaskLifecycle:
             self._update(service_health=task_status.joined(results))
         run = self.status.restart_count
         self._effects += self._observations.follow(self._verdict, checks, container, run)
+        self._effects += self._observations.follow_listeners(self.status, container)
         verdict = self._combine(now_s)
         if self._restarts_enabled:
             self._effects += self._grace.update(self._verdict, self._spec, container, now_s)

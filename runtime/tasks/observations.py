@@ -9,7 +9,7 @@ from runtime.engine.base import ContainerState
 from runtime.health.checkup import Verdict, adopt_verdict
 from runtime.health.plan import Checks
 from runtime.health.port_verdict import LISTENS, PortTarget, await_first_probe
-from runtime.tasks.effects import Effect, RetryAt, StartPortCheck, StopPortCheck
+from runtime.tasks.effects import Effect, RetryAt, StartListenerCheck, StartPortCheck, StopPortCheck
 from runtime.tasks.restarts import STEADY_AFTER_S
 
 _LOOPS_FROM = 2
@@ -30,12 +30,15 @@ class Observations:
         is_enabled: whether the cluster's feature level allows these findings, and the health `none`.
         awaited: the ports that the cluster's state names.
         is_fenced: whether the kernel drops the replica's packets, because a lease on its volumes has ended.
+        reports_listening: whether the cluster needs to know if the container listens on any port.
     """
 
     def __init__(self) -> None:
         self.is_enabled = False
         self.awaited: AwaitedPorts | None = None
         self.is_fenced = False
+        self.reports_listening = False
+        self._checks_listeners = False
         # None until the first result in this run.
         self._ports: Verdict | None = None
         self._probed: PortTarget | None = None
@@ -65,6 +68,7 @@ class Observations:
         """Begin a run. In a crash loop it is doubted until it has lasted twice as long as the one before."""
         crash, self._crash, self._loops_until_s = self._crash, None, 0.0
         self._ports = self._probed = None
+        self._checks_listeners = False
         if crash is None or restart_count < _LOOPS_FROM or not self.is_enabled:
             return []
         reason, ran_s = crash
@@ -76,7 +80,14 @@ class Observations:
         self._ports = verdict
 
     def note_probes_stopped(self) -> None:
-        self._probed = None
+        self._probed, self._checks_listeners = None, False
+
+    def follow_listeners(self, status: TaskStatus, container: ContainerState) -> list[Effect]:
+        """Watch each run until the container listens. A replica that has listened once stays a server."""
+        if not self.reports_listening or self._checks_listeners or status.listens:
+            return []
+        self._checks_listeners = True
+        return [StartListenerCheck(container)]
 
     def follow(self, own: Verdict, checks: Checks | None, container: ContainerState, run: int) -> list[Effect]:
         """Probe the awaited ports from the time at which the container's checks let it serve."""

@@ -17,6 +17,7 @@ other_keys.py        notes on the keys of a compose service that are not honoure
 project.py           turns a compose project into the objects of a stack
 reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too
 redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
+progress_deadline.py  `progress_deadline` in `x-hivemind` of services
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
 service.py           turns a service of a compose file into an app

@@ -16,6 +16,7 @@ from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
 from api.formats.compose.networks import Networks, check_addresses, check_drivers
 from api.formats.compose.other_keys import check_keys
+from api.formats.compose.progress_deadline import add_progress_deadlines
 from api.formats.compose.routes import add_routes
 from api.formats.compose.schedules import drop_server_settings, make_jobs, read_schedules
 from api.formats.compose.service import ServiceMapping
@@ -65,6 +66,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         if service.deploy.replicas is None and service.scale is None and not valid.is_global:
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
+    by_service = add_progress_deadlines(project, by_service, notes)
     by_service = add_databases(project, add_image_updates(project, by_service, notes), notes)
     schedules = read_schedules(project, by_service, notes)
     by_service |= {name: drop_server_settings(name, by_service[name], notes) for name in schedules}

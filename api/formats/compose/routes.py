@@ -51,6 +51,7 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
     backoff_limit: Any = None
     retry_delay: Any = None
     history: Any = None
+    progress_deadline: Any = None
 
 
 class Routed(Struct, frozen=True):

@@ -570,7 +570,7 @@ type Hook struct {
 	ImageArchitectures []string `json:"image_architectures,omitempty"`
 	// Env: more variables than the app's.
 	Env map[string]string `json:"env,omitempty"`
-	// Timeout: for all attempts together; by default ten minutes.
+	// Timeout: for all attempts together; by default there is no limit.
 	Timeout Quantity `json:"timeout,omitempty"`
 	// Retries: how many more attempts are made after a failure.
 	Retries int `json:"retries,omitempty"`

@@ -1,0 +1,33 @@
+"""`progress_deadline` in `x-hivemind` of services; docker compose would refuse it in `update_config`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.routes import EXTENSION
+from consensus.model.app_spec import AppSpec
+from consensus.model.strategy import RollingUpdate
+
+FIELD = "progress_deadline"
+
+
+def add_progress_deadlines(
+    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
+) -> dict[str, AppSpec]:
+    """Return `apps`, which are by the names of their services, with the deadline in their strategies."""
+    result = dict(apps)
+    for name, app in apps.items():
+        own = project.services[name].get(EXTENSION)
+        if not isinstance(own, dict) or own.get(FIELD) is None:
+            continue
+        given = str(own[FIELD])
+        if problems := [problem for _, problem in RollingUpdate(progress_deadline=given).problems()]:
+            notes.append(Note(f"services.{name}.{EXTENSION}.{FIELD}", problems[0], refused=True))
+        else:
+            strategy = replace(app.update_strategy or RollingUpdate(), progress_deadline=given)
+            result[name] = replace(app, update_strategy=strategy)
+    return result

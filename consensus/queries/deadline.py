@@ -1,0 +1,127 @@
+"""When a rollout fails for lack of progress. Work that the user has allowed to take long does not count as a lack.
+
+Such work is a running migration, the stop of a replica within its grace period, and the rollout of an awaited
+dependency, which has a deadline of its own. The clock starts again when the work ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from consensus.log.features import PATIENT_ROLLOUTS
+from consensus.model.app import App
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.findings import MOST_RESTARTS
+from consensus.model.quantity import duration_s
+from consensus.model.strategy import BaseStrategy, RollingUpdate
+from consensus.model.task import Task, TaskState
+from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
+from consensus.queries.stop_order import compute_longest_stop_s, may_run
+from consensus.store.state import State
+
+CLOCK_SKEW_S = 5.0
+"""The clocks of nodes with NTP differ by less. A node whose clock differs by more must not delay rollouts."""
+
+
+def find_deadline_s(
+    state: State,
+    app: App,
+    revision: int,
+    strategy: BaseStrategy,
+    *,
+    tasks: Sequence[Task],
+    since_s: float,
+    wall_s: float,
+) -> float:
+    """Return when the wait for the replicas of `revision` is late, in Unix seconds.
+
+    While work goes on, the result moves with `wall_s`, so callers ask again when it is reached.
+
+    Args:
+        tasks: the replicas whose start is awaited.
+        since_s: when the wait began.
+    """
+    deployment = state.find_deployment(app)
+    dependencies = list_dependency_replicas(state, app)
+    if state.feature_level < PATIENT_ROLLOUTS:
+        # It is not known when a replica first served, so an old one that flaps would look like progress.
+        dependencies = [each for each in dependencies if each.has_completed or each.created_at_s >= since_s]
+    stopped_at_s = 0.0 if deployment is None else deployment.stopped_at_s
+    moved_at_s = max(since_s, stopped_at_s, *(_find_moved_at_s(task, wall_s) for task in (*tasks, *dependencies)))
+    awaited = list_awaited_apps(state, app, revision)
+    # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
+    awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
+    if awaits_rollout or any(_is_migrating(state, each) for each in (app, *awaited)):
+        moved_at_s = max(moved_at_s, wall_s)
+    elif stops_s := list(_list_longest_stops_s(state, app)):
+        # An old replica is told to stop in the wake of the last progress.
+        moved_at_s = max(moved_at_s, min(wall_s, moved_at_s + max(stops_s)))
+    deadline_s = moved_at_s + strategy.progress_deadline_s
+    if strategy.has_own_deadline:
+        return deadline_s
+    starting = (*tasks, *(task for each in awaited for task in state.list_app_tasks(each.name)))
+    return max([deadline_s, *(_find_start_limit_s(state, task, wall_s) for task in starting)])
+
+
+def find_first_start_deadline_s(state: State, app: App, wall_s: float, strategy: BaseStrategy | None = None) -> float:
+    """Return `find_deadline_s` for a new app, which has no deployment. `strategy` is by default the app's."""
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
+    strategy = strategy or app.spec.update_strategy or RollingUpdate()
+    return find_deadline_s(state, app, app.revision, strategy, tasks=tasks, since_s=app.created_at_s, wall_s=wall_s)
+
+
+def trust_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
+    """Return a time in the life of the task; its creation if there is none, or if the node's clock is wrong."""
+    if at_s is None or not task.created_at_s - CLOCK_SKEW_S <= at_s <= wall_s + CLOCK_SKEW_S:
+        return task.created_at_s
+    return at_s
+
+
+def _find_moved_at_s(task: Task, wall_s: float) -> float:
+    """Return when the task was created, first served, or completed. Serving again after a failure is no progress."""
+    status = task.status
+    served_at_s = trust_time_s(task, task.first_served_at_s or task.serving_since_s, wall_s)
+    if not task.has_completed or status.started_at_s is None or status.finished_at_s is None:
+        return served_at_s
+    # The length of the run is right even if the node's clock is wrong.
+    earliest_end_s = min(wall_s, task.created_at_s + status.finished_at_s - status.started_at_s)
+    return max(served_at_s, earliest_end_s, trust_time_s(task, status.finished_at_s, wall_s))
+
+
+def _is_migrating(state: State, app: App) -> bool:
+    """Return whether another app waits for the end of this one, and a replica runs that is not in a restart loop."""
+    return must_complete(state, app) and any(
+        task.wanted
+        and task.status.state is TaskState.RUNNING
+        and task.status.restart_count < MOST_RESTARTS
+        and may_run(state, task)
+        for task in state.list_app_tasks(app.name)
+    )
+
+
+def _rolls_out(state: State, app: App) -> bool:
+    """Return whether the app has a deployment that ends without a user's decision."""
+    deployment = state.find_deployment(app)
+    if deployment is None or deployment.status is DeploymentStatus.PAUSED:
+        return False
+    return deployment.status is DeploymentStatus.ROLLING_BACK or not deployment.strategy.manual
+
+
+def _list_longest_stops_s(state: State, app: App) -> Iterator[float]:
+    for task in state.list_app_tasks(app.name):
+        node = state.nodes.get(task.node_id or "")
+        if not task.wanted and node is not None and node.holds_tasks:
+            yield compute_longest_stop_s(state.resolve_spec(task))
+
+
+def _find_start_limit_s(state: State, task: Task, wall_s: float) -> float:
+    """Return until when the task's own checks let it start; 0 if it is not in its first start."""
+    status = task.status
+    if status.state is not TaskState.RUNNING or status.restart_count or task.first_served_at_s or task.serving:
+        return 0.0
+    spec = state.resolve_spec(task)
+    checks = (spec.startup_check, spec.health_check, spec.readiness_check)
+    limits_s = [each.start_period_s + each.interval_s * each.retries for each in checks if each is not None]
+    timeout = None if spec.post_start is None else spec.post_start.timeout
+    action_s = 0.0 if timeout is None else duration_s(timeout)
+    return trust_time_s(task, status.started_at_s, wall_s) + action_s + max(limits_s, default=0.0)

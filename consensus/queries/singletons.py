@@ -1,0 +1,38 @@
+"""Compose services that must not run twice during an update: those with one replica that listens on no port.
+
+Such a service is a scheduler or a worker. An overlap would fire its tasks twice, and it has no clients that would
+notice a gap. Many servers declare no port in a compose file, so the node's observation decides.
+"""
+
+from __future__ import annotations
+
+from consensus.log.features import PATIENT_ROLLOUTS
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.strategy import RollingUpdate, Strategy
+from consensus.model.task import Task
+from consensus.store.state import State
+
+
+def needs_listener_check(state: State, task: Task) -> bool:
+    """Return whether the task's node reports `TaskStatus.listens`."""
+    return state.feature_level >= PATIENT_ROLLOUTS and not task.run and _may_be_silent(state.resolve_spec(task))
+
+
+def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | None) -> bool:
+    """Return whether the app's replica must end before one of `spec` starts.
+
+    False if the spec or the strategy asks for an overlap, and if the node could not see the replica's sockets.
+    """
+    if state.feature_level < PATIENT_ROLLOUTS or not _may_be_silent(spec) or spec.is_global:
+        return False
+    if app.spec.most_replicas != 1 or spec.most_replicas > 1 or (spec.min_available and spec.least_available):
+        return False
+    if strategy is not None and not (isinstance(strategy, RollingUpdate) and not strategy.asks_for_overlap):
+        return False
+    seen = {task.status.listens for task in state.list_app_tasks(app.name) if not task.status.final}
+    return False in seen and True not in seen
+
+
+def _may_be_silent(spec: AppSpec) -> bool:
+    return STACK_LABEL in spec.labels and not spec.routes and not any(spec.published_container_ports.values())

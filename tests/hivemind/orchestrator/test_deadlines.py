@@ -1,0 +1,125 @@
+"""What postpones the deadline of a rollout, and that nothing but a running migration postpones it forever."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands as c
+from consensus.log.features import PATIENT_ROLLOUTS
+from consensus.model.dependency import Dependency
+from consensus.model.deployment import Change, Move
+from consensus.model.findings import MOST_RESTARTS
+from consensus.model.health_check import HealthCheck
+from consensus.model.hook import Hook, Hooks
+from consensus.model.restart import RestartPolicy
+from consensus.model.strategy import RollingUpdate
+from consensus.model.task import Health, TaskState, TaskStatus
+from hivemind.orchestrator import replicas, rolling, rollout
+from tests.consensus.making import Feed, running, spec
+from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
+
+HOUR_S, DAY_S = 3600, 86400
+STARTING = running(health=Health.STARTING)
+
+
+def update(feed, name, strategy=None, **change):
+    feed.accepted(c.CreateDeployment(name, Change(**(change or {"image": "new"})), strategy, execute=True))
+    feed.accepted(*rolling.plan(feed.state, [name]))
+    feed.accepted(*replicas.plan(feed.state, [name]))
+    place_all(feed)
+    return max(feed.tasks(name), key=lambda task: task.created_at_s)
+
+
+def report(feed, task, status, at_s):
+    feed(c.ReportTasks(feed.state.tasks[task.id].node_id, [c.TaskReport(task.id, status)]), time_s=at_s)
+
+
+def fails(feed, at_s, name="web"):
+    moves = rollout.plan(feed.state, at_s)
+    return any(each.move is Move.FAIL and feed.state.deployments[each.deployment_id].app == name for each in moves)
+
+
+def start_migration():
+    feed = cluster(1)
+    once = spec("migrate", 1, restart=RestartPolicy(policy="on-failure"))
+    feed.accepted(
+        c.DeployApp(once), c.DeployApp(spec("web", 1, depends_on=[Dependency(app="migrate", condition="completed")]))
+    )
+    place_all(feed)
+    feed.report(TaskStatus(state=TaskState.COMPLETED, final=True), feed.tasks("migrate")[0].id)
+    serve_all(feed)
+    migration = update(feed, "migrate")
+    update(feed, "web")
+    feed.report(running(), migration.id)
+    return feed, migration
+
+
+@pytest.mark.parametrize("skew_s", [0, -DAY_S, DAY_S])
+def test_the_deadline_begins_when_the_migration_ends(skew_s):
+    feed, migration = start_migration()
+    begun_s = migration.created_at_s
+    end_s = begun_s + HOUR_S
+    assert not fails(feed, end_s, "migrate")
+    assert not fails(feed, end_s)
+    times = {"started_at_s": begun_s + skew_s, "finished_at_s": end_s + skew_s}
+    report(feed, migration, TaskStatus(state=TaskState.COMPLETED, final=True, **times), end_s)
+    assert [fails(feed, end_s + after_s) for after_s in (0, 590, 610)] == [False, False, True]
+
+
+def test_a_migration_in_a_restart_loop_is_no_progress():
+    feed, migration = start_migration()
+    feed.report(running(restart_count=MOST_RESTARTS), migration.id)
+    assert fails(feed, migration.created_at_s + HOUR_S, "migrate")
+
+
+@pytest.mark.parametrize("flapping", ["db", "web"])
+def test_a_flapping_replica_makes_progress_only_once(flapping):
+    feed = cluster(1)
+    feed.accepted(c.DeployApp(spec("db", 1)), c.DeployApp(spec("web", 1, depends_on=[Dependency(app="db")])))
+    serve_all(feed)
+    serve_all(feed)
+    new = update(feed, "web", RollingUpdate(min_healthy="5m"))
+    feed.report(STARTING, new.id)
+    if flapping == "db":
+        feed.accepted(c.RestartApp("db"))
+        feed.accepted(*rolling.plan(feed.state, ["db"]))
+        place_all(feed)
+    task, begun_s = max(feed.tasks(flapping), key=lambda task: task.created_at_s), new.created_at_s
+    for after_s in range(100, 700, 100):
+        report(feed, task, running(health=Health.UNREADY), begun_s + after_s - 1)
+        report(feed, task, running(), begun_s + after_s)
+    assert [fails(feed, begun_s + after_s) for after_s in (690, 710)] == [False, True]
+
+
+def test_a_replica_that_outlives_its_grace_period_does_not_hold_the_rollout():
+    feed = cluster(1)
+    feed.accepted(c.DeployApp(spec("web", 1, stop_grace_period="1h")))
+    serve_all(feed)
+    update(feed, "web", RollingUpdate(order="stop-first"))
+    begun_s = feed.state.find_deployment(feed.state.apps["web"]).step_at_s
+    assert [fails(feed, begun_s + after_s) for after_s in (HOUR_S, HOUR_S + 700)] == [False, True]
+
+
+@pytest.mark.parametrize("check", ["health_check", "startup_check", "readiness_check"])
+@pytest.mark.parametrize(("given", "late_s"), [(None, HOUR_S + 90), ("20m", 1200)])
+def test_only_a_deadline_of_the_user_cuts_a_start_period_short(check, given, late_s):
+    feed = cluster(1)
+    feed.accepted(c.DeployApp(spec("web", 1, **{check: HealthCheck(command="true", start_period="1h")})))
+    serve_all(feed)
+    new = update(feed, "web", RollingUpdate(progress_deadline=given))
+    feed.report(replace(STARTING, started_at_s=new.created_at_s), new.id)
+    assert [fails(feed, new.created_at_s + late_s + after_s) for after_s in (-10, 10)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("level", "given", "timeout_s"),
+    [(PATIENT_ROLLOUTS, None, None), (PATIENT_ROLLOUTS, "1h", HOUR_S), (PATIENT_ROLLOUTS - 1, None, 600)],
+)
+def test_a_hook_has_only_the_timeout_that_it_names(level, given, timeout_s):
+    feed = Feed(level=level)
+    strategy = RollingUpdate(hooks=Hooks(pre=Hook(command="migrate", timeout=given)))
+    feed.accepted(c.DeployApp(spec("web", 1)), c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
+    (run,) = feed.state.runs.values()
+    assert run.policy.timeout_s == timeout_s
+    assert not fails(feed, DAY_S)
