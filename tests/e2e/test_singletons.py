@@ -1,0 +1,57 @@
+"""On real engines, a scheduler stops before its successor starts, and a server that declares no port does not."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.support.cli import command_line
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.lab
+
+COMPOSE = """
+x-box: &box {image: "busybox:local", restart: always, stop_grace_period: 0s}
+services:
+  notes: {<<: *box, command: [httpd, -f, -vv, -p, "80"]}
+  beat:
+    <<: *box
+    command: [sh, -c, "httpd -p 127.0.0.1:9000; COMMAND while sleep 0.2; do wget -q notes/beat-RELEASE; done"]
+    stop_grace_period: 2s
+  web:
+    <<: *box
+    command: [sh, -c, "httpd -p 8000; while sleep 0.2; do wget -q notes/web-RELEASE; done"]
+    stop_grace_period: 2s
+"""
+
+
+def test_only_the_scheduler_stops_first_and_it_returns_after_a_failure(cluster, tmp_path):
+    run, file = command_line(cluster, 1), tmp_path / "compose.yaml"
+
+    def deploy(release, command=""):
+        file.write_text(COMPOSE.replace("RELEASE", release).replace("COMMAND", command))
+        return run("stack", "deploy", "singletons", "-f", str(file), "--timeout", "180")
+
+    def read_releases(service):
+        return "".join(
+            re.findall(rf"/{service}-(\d)", run("logs", "-n", "singletons", "notes", "--tail", "9999").output)
+        )
+
+    for release in "12":
+        deployed = deploy(release)
+        assert deployed.exit_code == 0, deployed.output
+        for service in ("beat", "web"):
+            wait_until(lambda: release * 3 in read_releases(service), 60, f"requests of {service}")  # noqa: B023
+    assert "21" not in read_releases("beat")
+    strategies = {
+        each["app_name"]: cluster.get(1, f"/deployments/{each['id']}")["strategy"].get("order")
+        for each in cluster.get(1, "/deployments", namespace="singletons")["deployments"]
+    }
+    assert strategies == {"beat": "stop-first", "web": None}
+
+    failed = deploy("3", "exit 1;")
+    assert failed.exit_code == 1, failed.output
+    count = len(read_releases("beat"))
+    wait_until(lambda: read_releases("beat")[count:].startswith("2"), 60, "the old scheduler")
+    assert run("stack", "rm", "singletons").exit_code == 0
