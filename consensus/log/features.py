@@ -311,6 +311,8 @@ INPUT_AUTHORS = 6
 """From this level on, the state has the rights of who wrote a secret or config file, and who chose a destination."""
 SCHEDULED_SERVICES = 6
 """From this level on, jobs can depend on apps, and a service of a compose file can have a schedule."""
+STRIPPED_PREFIXES = 6
+"""From this level on, a route can strip a part of its path."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -523,6 +525,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (AppSpec, "database"): DATABASES,
     (AppSpec, "without_copy"): DATABASES,
     (HttpRoute, "compress"): OBSERVED_DOMAINS,
+    (HttpRoute, "strip_prefix"): STRIPPED_PREFIXES,
     (HttpRoute, "hsts"): OBSERVED_DOMAINS,
     (HttpRoute, "probe"): OBSERVED_DOMAINS,
     (Port, "mode"): PUBLISH_MODES,

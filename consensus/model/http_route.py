@@ -34,7 +34,7 @@ _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
 _SHORT_FORM = re.compile(r"(?:(https?)://)?([^/=:\s]+)(/[^\s]*?)?(?:=([a-z0-9-]+))?")
 _STATUSES = (301, 302, 303, 307, 308)
-_OF_REPLICAS = ("port", "scheme", "strip_path", "timeout", "max_body", "sticky", "compress")
+_OF_REPLICAS = ("port", "scheme", "strip_path", "strip_prefix", "timeout", "max_body", "sticky", "compress")
 
 
 class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -84,6 +84,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         hsts: how long browsers use only HTTPS for the domain after a visit, such as ``180d``. ``0s`` takes that back.
         probe: the path that each node requests now and then to see whether the route works, by default `path`. ``off``
             leaves only the requests of visitors.
+        strip_prefix: replicas get the path without this beginning of `path`, such as ``/api`` of ``/api/v1``.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -104,6 +105,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     compress: bool = False
     hsts: Duration | None = None
     probe: Annotated[str, Meta(max_length=1024)] = ""
+    strip_prefix: Annotated[str, Meta(max_length=1024)] = ""
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
@@ -114,6 +116,11 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     def key(self) -> tuple[str, str, bool]:
         """What belongs to one app at a time: the domain, the path, and whether the route is `exact`."""
         return self.domain, self.path, self.exact
+
+    @property
+    def stripped(self) -> str:
+        """The beginning of paths that replicas do not get; "" for none."""
+        return self.path if self.strip_path and self.path != "/" else self.strip_prefix
 
     @property
     def is_guarded(self) -> bool:
@@ -165,6 +172,10 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
             yield from self._redirect_problems(self.redirection)
+        if self.strip_prefix and self.strip_path:
+            yield "strip_prefix", "expected none with strip_path, which strips the whole path of the route"
+        elif self.strip_prefix and not f"{self.path}/".startswith(f"{self.strip_prefix}/"):
+            yield "strip_prefix", f"expected the first segments of {self.path}, got {self.strip_prefix!r}"
         if self.hsts is not None:
             yield from unreadable("hsts", duration_s, self.hsts)
         if self.probe not in ("", OFF) and not (_PATH.fullmatch(self.probe) and self.has(self.probe)):

@@ -107,8 +107,8 @@ def _find_at_domain(state: State, server: AuthServer, own_domain: str, sources: 
     _, key, route = max(having, key=lambda each: each[:2], default=(None, "", None))
     if route is None or route.is_guarded or route.redirect is not None:
         raise _Unreachable(f"no app of this cluster has a route to {domain}{path} without a guard")
-    if route.strip_path:
-        path = "/" + path.removeprefix(route.path).lstrip("/")
+    if route.stripped:
+        path = "/" + path.removeprefix(route.stripped).lstrip("/")
     port = state.apps[key].spec.port_of(route)
     ports = [(task, port) for task in state.list_app_tasks(key) if state.takes_traffic(task)]
     return Verifier(

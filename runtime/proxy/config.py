@@ -660,11 +660,11 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], 
         yield from body_limit.rules(route.max_body_bytes)
     if route.compress:
         yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED}")
-    if route.strip_path and route.path != "/":
-        yield f"http-request set-header X-Forwarded-Prefix {literal(route.path)}"
+    if route.stripped:
+        yield f"http-request set-header X-Forwarded-Prefix {literal(route.stripped)}"
         # Other spellings of the same path have another length.
-        yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(route.path)} }}"
-        yield f"http-request set-path /%[path,bytes({len(route.path)}),ltrim(/)]"
+        yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(route.stripped)} }}"
+        yield f"http-request set-path /%[path,bytes({len(route.stripped)}),ltrim(/)]"
     if route.sticky:
         yield f"http-request set-var(txn.stuck) req.cook({STICKY_COOKIE})"
         yield "use-server %[var(txn.stuck)] if { var(txn.stuck) -m found }"

@@ -108,15 +108,17 @@ def _prefixes(key: str) -> list[str]:
 def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterator[str]:
     """The paths that `strip_path` turns into guarded paths of the same replicas: ``/api/admin`` for ``/admin``."""
     route = target.route
-    if not route.strip_path or route.exact or route.path == "/":
+    if not route.stripped or route.exact:
         return
     for guard in guards:
         other = guard.route
         ports = {replica.backend.container_port for replica in guard.replicas}
         same_port = other.port == route.port or any(each.backend.container_port in ports for each in target.replicas)
         same_guard = all(getattr(other, name) == getattr(route, name) for name in ("basic_auth", "allow_from", "login"))
-        if guard.app == target.app and same_port and not (same_guard or other.strip_path or other.path == "/"):
-            yield _folded_key(route.domain, route.path + other.path, exact=other.exact)
+        if guard.app != target.app or not same_port or same_guard or other.stripped or other.path == "/":
+            continue
+        if route.has(path := route.stripped + other.path):
+            yield _folded_key(route.domain, path, exact=other.exact)
 
 
 def foreign_names(targets: Sequence[RouteTarget]) -> list[str]:

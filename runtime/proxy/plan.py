@@ -169,7 +169,7 @@ def _asks_any(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
 def differ_in_servers_only(before: Sequence[RouteTarget], after: Sequence[RouteTarget]) -> bool:
     """Whether the configuration of one app's targets stays the same, apart from its servers."""
     # The guards of stripped paths depend on the ports of replicas.
-    if any(each.route.strip_path for each in after) and any(each.route.is_guarded for each in after):
+    if any(each.route.stripped for each in after) and any(each.route.is_guarded for each in after):
         return False
     return [replace(each, replicas=()) for each in before] == [replace(each, replicas=()) for each in after]
 

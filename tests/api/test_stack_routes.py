@@ -135,12 +135,12 @@ def test_middlewares_of_any_service_become_settings() -> None:
             basic_auth="staff.users",
             allow_from=("10.0.0.0/8", "192.168.7.1"),
             max_body=1000,
+            compress=True,
             sticky=True,
         )
     ]
     assert result.secrets["staff.users"].content == "ann:$apr1$x$y\nbob:{SHA}z\n"
     assert [note.message for note in result.notes] == [
-        "ignored: `compress` of middleware 'zip'",
         "gets /api and /api/…, but not /apiv2 as in Traefik: name such paths, too",
     ]
 
@@ -185,8 +185,8 @@ def test_patterns_redirect_domains(regex: str, replacement: str, redirect: Redir
 @pytest.mark.parametrize(
     ("regex", "replacement", "reason"),
     [
-        (r"^(https?://[^/]+/app)$", "$${1}/", r"only domains are redirected, as by ^https?://www\.(.*)"),
-        (r"^http://(.*)", "https://$${1}", "a.example is not redirected to itself"),
+        (r"^(https?://[^/]+/\w+)$", "$${1}/", "its pattern depends on the path"),
+        (r"^(https?://[^/]{1,99})$", "$${1}/", "its pattern is not understood"),
     ],
 )
 def test_other_patterns_are_ignored(regex: str, replacement: str, reason: str) -> None:
@@ -270,6 +270,7 @@ _WRITTEN = {
     "max_body": ["1000", "1_000", "10M"],
     **{name: ["true", "True", "yes", "On", "no", "OFF"] for name in ("exact", "keep_http", "strip_path", "sticky")},
     "compress": ["true", "yes", "OFF"],
+    "strip_prefix": ["''", '""'],
     "hsts": ["180d", "0", "31536000"],
     "probe": ["/health", "off", "'off'"],
 }

@@ -8,6 +8,9 @@ Routes differ from routers in these ways, which let no other client in:
 - `/ab` goes to the route `/`, not to that of `PathPrefix(/a)`.
 - So do the requests of an unguarded router with `HostRegexp`, which gets no route.
 
+A file without routes is compared the other way round: a warning must name each service that Traefik serves. A random
+file that a deploy would refuse is compared without the routers that cause the refusal.
+
 `HIVEMIND_TRAEFIK_FILES` is the number of random files, and `HIVEMIND_TRAEFIK_SEED` the seed of the first one.
 """
 
@@ -34,6 +37,7 @@ from runtime.proxy.htpasswd import users_of
 from runtime.proxy.plan import Replica, RouteTarget
 from tests.api.traefik_files import (
     CASES,
+    EVERYDAY,
     FLAGS,
     PORT,
     PORTS,
@@ -81,7 +85,7 @@ class Client:
 
     def __init__(self, address, port, *, has_tls):
         self.server, self.has_tls, self.connections = (address, port), has_tls, {}
-        self.refused = set()
+        self.refused, self.last = set(), None
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.check_hostname, self.context.verify_mode = False, ssl.CERT_NONE
 
@@ -100,7 +104,7 @@ class Client:
                     name = host.partition(":")[0].rstrip(".").lower()
                     connection.sock = self.context.wrap_socket(connection.sock, server_hostname=name)
             connection.request("GET", path, headers={"Host": host, **login})
-            answer = connection.getresponse()
+            answer = self.last = connection.getresponse()
             answer.read()
         except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
             connection.close()
@@ -108,6 +112,12 @@ class Client:
                 self.refused.add(host)
             return self.get(host, path, client)
         return answer.getheader("Backend") or answer.status
+
+    def follow(self, request):
+        """Return the address of the redirect for `DOMAIN/PATH`, or the path that the backend has got."""
+        host, _, path = request.partition("/")
+        status = self.get(host, f"/{path}", CLIENTS[0])
+        return self.last.getheader("Location") or self.last.getheader("Seen") or status
 
     def close(self):
         for connection in self.connections.values():
@@ -119,7 +129,9 @@ def backends():
     """The address of each service's server."""
 
     def answering_as(name):
-        return type("Backend", (traefik.Quiet,), {"do_GET": lambda self: self.answer(200, Backend=name)})
+        return type(
+            "Backend", (traefik.Quiet,), {"do_GET": lambda self: self.answer(200, Backend=name, Seen=self.path)}
+        )
 
     addresses = dict(zip(("one", "two", "proxy"), free_addresses(3, (PORT,)), strict=True))
     with ExitStack() as servers:
@@ -223,16 +235,49 @@ def compare(services, result, backends, folder):
     return len(passed), differences
 
 
+def list_silent_losses(services, result, backends, folder):
+    """Return the services that Traefik serves, and about which a result without routes says nothing."""
+    with run_traefik(services, backends, folder) as theirs:
+        served = {way.get(*rest) for way, *rest in itertools.product(theirs, HOSTS, PATHS, CLIENTS[2:3])}
+    # A router may lead to the service of another container.
+    named = {
+        name
+        for name in ("one", "two")
+        for note in result.notes
+        if f"{name}.labels" in note.place or f"{name}-s" in note.message
+    }
+    return [f"{name} has neither a route nor a warning" for name in served & {"one", "two"} - named]
+
+
+def has_shared_route(result):
+    keys = [route.key for app in result.apps.values() for route in app.routes]
+    return len(set(keys)) < len(keys)
+
+
+def drop_refused_routers(services):
+    """Delete the router that a refusal names, or one of a route that two apps have, until the file can be deployed."""
+    while (result := translate(services)).refusals or has_shared_route(result):
+        place = result.refusals[0].place if result.refusals else ""
+        name, _, router = place.removeprefix("services.").partition(".labels.")
+        if not router:
+            name, label = next(
+                (name, label) for name in ("two", "one") for label in services[name]["labels"] if ".routers." in label
+            )
+            router = ".".join(label.split(".")[:4])
+        labels = {label: text for label, text in services[name]["labels"].items() if not label.startswith(f"{router}.")}
+        assert labels != services[name]["labels"], place
+        services = {**services, name: {**services[name], "labels": labels}}
+    return services
+
+
 def check(services, backends, folder):
     result = translate(services)
-    keys = [route.key for app in result.apps.values() for route in app.routes]
     if result.refusals:
         pytest.skip("the translation refuses the file")
-    if not keys:
-        pytest.skip("the file has no route")
-    if len(set(keys)) < len(keys):
-        pytest.skip("the cluster refuses a route that two apps have")
-    _, differences = compare(services, result, backends, folder)
+    if any(app.routes for app in result.apps.values()):
+        _, differences = compare(services, result, backends, folder)
+    else:
+        differences = list_silent_losses(services, result, backends, folder)
     labels = [f"{name}: {k}={v}" for name, each in services.items() for k, v in each["labels"].items()]
     shown = [line for line in labels if "http.middlewares." not in line]
     flags = services["proxy"].get("command", ())[len(FLAGS) :]
@@ -245,6 +290,7 @@ def test_the_comparison_notices_a_lost_guard(backends, tmp_path):
     assert (count > 0, differences) == (True, [])
     _, differences = compare(guarded, translate(compose(secure("r", middlewares="login"))), backends, tmp_path)
     assert any("403" in each for each in differences)
+    assert list_silent_losses(guarded, translate(compose({})), backends, tmp_path)
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -252,6 +298,15 @@ def test_known_files(name, backends, tmp_path):
     check(CASES[name][0], backends, tmp_path)
 
 
+@pytest.mark.parametrize("name", EVERYDAY)
+def test_everyday_middlewares_do_the_same(name, backends, tmp_path):
+    services, expected = EVERYDAY[name]
+    with run_haproxy(translate(services), backends, tmp_path) as ours:
+        assert {request: ours[1].follow(request) for request in expected} == expected
+    with run_traefik(services, backends, tmp_path) as theirs:
+        assert {request: theirs[-1].follow(request) for request in expected} == expected
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_files(seed, backends, tmp_path):
-    check(make_random_services(random.Random(seed)), backends, tmp_path)
+    check(drop_refused_routers(make_random_services(random.Random(seed))), backends, tmp_path)

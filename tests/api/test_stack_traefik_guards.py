@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from urllib.parse import urlsplit
+
 import msgspec
 import pytest
 
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from tests.api.traefik_files import CASES, describe, translate
+from tests.api.traefik_files import CASES, EVERYDAY, A, describe, translate, with_middleware
 
 ROUTERS, MIDDLEWARES = "traefik.http.routers.", "traefik.http.middlewares."
 OFFICE = {"traefik.enable": "true", f"{MIDDLEWARES}office.ipallowlist.sourcerange": "192.0.2.0/24"}
@@ -102,3 +104,26 @@ def test_known_files(name):
     """The soak in test_stack_traefik_compared.py gives the same files to the real Traefik."""
     services, routes = CASES[name]
     assert describe(translate(services)) == routes
+
+
+@pytest.mark.parametrize("name", EVERYDAY)
+def test_everyday_middlewares_have_routes_and_no_warning(name):
+    services, expected = EVERYDAY[name]
+    result = translate(services)
+    assert [note for note in result.notes if "middleware" in note.message or note.refused] == []
+    for request, outcome in expected.items():
+        url = urlsplit(f"//{request}")
+        routes = [each for each in result.apps["one"].routes if each.domain == url.netloc and each.has(url.path)]
+        route = max(routes, key=lambda each: (each.exact, len(each.path)))
+        whole = request.removeprefix(url.netloc)
+        if route.redirection is None:
+            assert (whole.removeprefix(route.stripped) or "/") == outcome
+        else:
+            assert route.redirection.to + ("" if route.exact else whole) == outcome
+
+
+def test_compression_and_hsts_become_settings():
+    result = translate(with_middleware(A, headers_stsSeconds="600", headers_stsPreload="true"))
+    assert result.apps["one"].routes[0].hsts == "600s"
+    assert "ignored: `headers.stspreload` of middleware 'm'" in [note.message for note in result.notes]
+    assert translate(with_middleware(A, compress_minResponseBodyBytes="9")).apps["one"].routes[0].compress

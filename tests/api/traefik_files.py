@@ -172,6 +172,38 @@ CASES = {
         compose(secure("r", middlewares="office"), {"traefik.http.middlewares.office.ipallowlist.sourcerange": "::/0"}),
         [],
     ),
+    "a pattern that hides a path": (
+        compose(
+            secure("r", middlewares="m")
+            | {"traefik.http.middlewares.m.redirectregex.regex": "^.*/a.*"}
+            | {"traefik.http.middlewares.m.redirectregex.replacement": "https://a.test/"}
+        ),
+        [],
+    ),
+    "a header that clients must not forge": (
+        compose(secure("r", middlewares="m") | {"traefik.http.middlewares.m.headers.customrequestheaders.x-user": "-"}),
+        [],
+    ),
+    "a prefix that confines clients to a folder": (
+        compose(secure("r", middlewares="m") | {"traefik.http.middlewares.m.addprefix.prefix": "/public"}),
+        [],
+    ),
+    "a rewrite of a well-known path": (
+        compose(
+            secure("r", middlewares="m")
+            | {"traefik.http.middlewares.m.replacepathregex.regex": "^/.well-known/ca(l|rd)dav"}
+            | {"traefik.http.middlewares.m.replacepathregex.replacement": "/dav/"}
+        ),
+        ["one https://a.test/"],
+    ),
+    "a stripped prefix that another service has": (
+        compose(secure("r", middlewares="strip"), secure("s", below("/a/"), middlewares="login")),
+        ["one https://a.test/", "two https://a.test/a login.users"],
+    ),
+    "a stripped prefix behind a login": (
+        compose(secure("r", middlewares="login,strip")),
+        ["one https://a.test/ login.users", "one https://a.test/a login.users"],
+    ),
     "a login without users": (compose(secure("r", middlewares="nobody")), []),
     "a list of allowed hosts": (
         compose(secure("r", middlewares="hosts") | secure("s", "Host(`b.test`)", middlewares="hosts")),
@@ -200,6 +232,69 @@ CASES = {
     "constraints": (compose(secure("r"), flags=["--providers.docker.constraints=Label(`a`,`b`)"]), REFUSED),
 }
 """Name → the services, and their routes as `describe` writes them."""
+
+
+def with_middleware(rule, **options):
+    """The services with one router, and one middleware. In the names of `options`, `_` is a dot and `__` a dash."""
+    labels = {
+        f"traefik.http.middlewares.m.{key.replace('__', '-').replace('_', '.')}": text for key, text in options.items()
+    }
+    return compose(secure("r", rule, middlewares="m") | labels)
+
+
+def with_redirect(regex, replacement):
+    return with_middleware(
+        f"{A} || Host(`www.a.test`)", redirectregex_regex=regex, redirectregex_replacement=replacement
+    )
+
+
+EVERYDAY = {
+    "www is dropped, with the scheme in a group": (
+        with_redirect(r"^(https?)://www\.(.*)", "${1}://${2}"),
+        {"a.test/x": "/x", "www.a.test/x?y=1": "https://a.test/x?y=1", "www.a.test/": "https://a.test/"},
+    ),
+    "www is dropped, with a choice of schemes": (
+        with_redirect(r"^(http|https)://www\.(.+)", "${1}://${2}"),
+        {"a.test/x": "/x", "www.a.test/x": "https://a.test/x"},
+    ),
+    "www is added": (
+        with_redirect(r"^(http|https)://(?:www\.)?(.+)", "${1}://www.${2}"),
+        {"a.test/x": "https://www.a.test/x", "www.a.test/x": "/x"},
+    ),
+    "the domain is in a group": (
+        with_redirect(r"^https?://www\.([^/]+)(/.*)", "https://$1$2"),
+        {"a.test/x": "/x", "www.a.test/x": "https://a.test/x"},
+    ),
+    "the root leads to a folder": (
+        with_redirect("^https?://([^/]+)/?$", "https://${1}/admin/"),
+        {"a.test/": "https://a.test/admin/", "a.test/admin/": "/admin/", "a.test/x": "/x"},
+    ),
+    "a folder gets its slash": (
+        with_redirect("^(https?://[^/]+/app)$", "${1}/"),
+        {"a.test/app": "https://a.test/app/", "a.test/app/": "/app/", "a.test/": "/"},
+    ),
+    "calendars are found": (
+        with_redirect("https://(.*)/.well-known/(?:card|cal)dav", "https://${1}/remote.php/dav/"),
+        {"a.test/.well-known/caldav": "https://a.test/remote.php/dav/", "a.test/.well-known/x": "/.well-known/x"},
+    ),
+    "a part of the rule's path is stripped": (
+        with_middleware(below("/api/v1"), stripprefix_prefixes="/api"),
+        {"a.test/api/v1/x?y=1": "/v1/x?y=1", "a.test/api/v1": "/v1"},
+    ),
+    "prefixes of a whole domain are stripped": (
+        with_middleware(A, stripprefix_prefixes="/api/v2,/api,/old/"),
+        {"a.test/api/x": "/x", "a.test/api/v2/x": "/x", "a.test/old/x": "/x", "a.test/api": "/", "a.test/x": "/x"},
+    ),
+    "the first prefix is stripped": (
+        with_middleware(A, stripprefix_prefixes="/api,/api/v2"),
+        {"a.test/api/v2/x": "/v2/x"},
+    ),
+    "the scheme is passed on": (
+        with_middleware(A, headers_customrequestheaders_X__Forwarded__Proto="https"),
+        {"a.test/x": "/x"},
+    ),
+}
+"""Name → the services, and by request over HTTPS the address of the redirect, or the path that the service gets."""
 
 
 def describe(result):

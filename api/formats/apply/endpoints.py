@@ -8,13 +8,15 @@ from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
-from consensus.log.features import PUBLISH_MODES
+from consensus.log.features import FIELDS_SINCE, PUBLISH_MODES
+from consensus.model.http_route import HttpRoute
 from consensus.queries.endpoints import STABLE_ADDRESSES
 from consensus.store.state import State
 
 
 def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
     """Return `wanted` as the cluster can store it, with notes on what names then do otherwise."""
+    wanted = _adapt_routes(state, wanted)
     notes = (*wanted.notes, *_check_addresses(state, wanted))
     if state.feature_level >= STABLE_ADDRESSES:
         return replace(wanted, notes=notes)
@@ -27,6 +29,19 @@ def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
         jobs={name: replace(spec, service_links=False) for name, spec in wanted.jobs.items()},
         notes=notes,
     )
+
+
+def _adapt_routes(state: State, wanted: Wanted) -> Wanted:
+    """Leave out the settings that labels of Traefik give routes, and that older nodes have ignored in those labels."""
+    apps, notes = dict(wanted.apps), list(wanted.notes)
+    for field, default in (("compress", False), ("hsts", None), ("strip_prefix", "")):
+        for name, spec in apps.items() if state.feature_level < FIELDS_SINCE[HttpRoute, field] else ():
+            if any(getattr(route, field) != default for route in spec.routes):
+                apps[name] = replace(spec, routes=[replace(route, **{field: default}) for route in spec.routes])
+                notes.append(
+                    Note(f"app {name}.routes", f"{field} is ignored: deploy again when all nodes are upgraded")
+                )
+    return replace(wanted, apps=apps, notes=tuple(notes))
 
 
 def adapt_port_modes(state: State, wanted: Wanted) -> Wanted:

@@ -32,6 +32,7 @@ traefik_labels.py    groups the labels of Traefik by router, service and middlew
 traefik_overlaps.py  compares the route that a request gets with the router that Traefik chooses for it
 traefik_rules.py     reads the rules of Traefik's routers as domains and paths
 traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
+url_patterns.py      applies the regular expressions in labels of Traefik to URLs
 volume_names.py      finds the volume that `name:` means, whatever its key is today
 volume_settings.py   `x-hivemind` of volumes, and at the top of a compose file for all of them
 """

@@ -1,44 +1,61 @@
 """Reads the middleware RedirectRegex of Traefik as redirects of routes. Pure.
 
-Routes have no patterns. The usual ones say which domain is redirected, and whether the path is kept.
+Routes have no patterns. The usual ones redirect a whole domain, or a few single paths.
 
-Source: Traefik 3, "RedirectRegex". Where a pattern ends before the URL does, the rest of the URL is appended.
+Source: Traefik 3, "RedirectRegex". A request whose URL the replacement leaves as it is, is not redirected.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from urllib.parse import urlsplit
 
+from api.formats.compose.url_patterns import ANY_REST, Unreadable, UrlPattern
 from consensus.model.http_route import Redirect
 
-_REGEX = re.compile(
-    r"\^?(?:(?P<all>\.\*)\$?|https?\??://(?P<host>(?:[A-Za-z0-9-]|\\?\.|\[\.\])*)"
-    r"(?:(?P<rest>\(\.[*+]\))\$?|(?P<path>/\(\.\*\)|\(/\.\*\)\??)\$?)?)"
-)
-"""``.*``, or a domain or its beginning. A group for the rest of the URL or for the path may follow."""
-_REPLACEMENT = re.compile(r"(?P<to>https?://[^$]*)(?P<group>\$1|\$\{1\})?")
+WELL_KNOWN = "/.well-known/"
+"""The paths below it are public by definition (RFC 8615), so no rule for them is meant to hide something."""
 
 
-def translate_redirect(options: Mapping[str, str], domain: str) -> Redirect | None:
-    """Return how a middleware with `options` redirects the requests to `domain`; None if it does not.
+def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool) -> dict[str | None, Redirect]:
+    """Return how a middleware with `options` redirects the requests to `domain`, by exact path; by None for all.
 
-    Raises ValueError if no redirect of a route does the same.
+    Raises ValueError if no redirects of routes do the same.
     """
     # `docker compose config` writes a dollar sign as two.
-    given = [options.get(f"redirectregex.{name}", "").replace("$$", "$") for name in ("regex", "replacement")]
-    source, target = _REGEX.fullmatch(given[0]), _REPLACEMENT.fullmatch(given[1])
-    if source is None or target is None or (target["group"] and not (source["rest"] or source["path"])):
-        raise ValueError("only domains are redirected, as by ^https?://www\\.(.*)")
-    host = re.sub(r"[\\\[\]]", "", source["host"] or "").lower()
-    if not (domain == host if source["path"] else domain.startswith(host)):
+    regex, replacement = (
+        options.get(f"redirectregex.{name}", "").replace("$$", "$") for name in ("regex", "replacement")
+    )
+    pattern, status = UrlPattern(regex), 308 if options.get("redirectregex.permanent", "").lower() == "true" else 307
+
+    def find_target(path: str) -> str | None:
+        # A route with TLS also stands for a router of plain HTTP, and sends such clients to HTTPS by itself.
+        for scheme in ("https", "http") if has_tls else ("http",):
+            url = f"{scheme}://{domain}{path}"
+            target = pattern.substitute(url, replacement)
+            if target is not None and target not in (url, f"https://{domain}{path}" if has_tls else url):
+                return f"{scheme}://{domain}{target}" if target.startswith("/") else target
         return None
-    to = target["to"]
-    keep_path = bool(target["group"]) or not (source["all"] or source["rest"] or source["path"])
-    if keep_path:
-        to = (to if source["path"] else to + domain.removeprefix(host)).rstrip("/")
-    if urlsplit(to).netloc.lower() == domain:
+
+    try:
+        target = find_target(f"/{ANY_REST}")
+    except Unreadable:
+        paths = pattern.list_paths()
+        # A pattern with an end hides nothing, because any query gets past it.
+        if not all(is_whole or path.startswith(WELL_KNOWN) for path, is_whole in paths):
+            raise
+        targets = {path: find_target(path) for path, _ in paths}
+        return {path: _redirect_path(to, status) for path, to in targets.items() if to is not None}
+    if target is None:
+        return {}
+    to = target.removesuffix(f"/{ANY_REST}")
+    if ANY_REST in to:
+        raise ValueError("a redirect can keep the path only at the end of its address")
+    if to.partition("://")[2].partition("/")[0].lower() == domain:
         raise ValueError(f"{domain} is not redirected to itself")
-    is_permanent = options.get("redirectregex.permanent", "").lower() == "true"
-    return Redirect(to=to, status=308 if is_permanent else 307, keep_path=keep_path)
+    return {None: Redirect(to=to, status=status, keep_path=to != target)}
+
+
+def _redirect_path(to: str, status: int) -> Redirect:
+    """Return the redirect of a single path. With `keep_path`, an address that has a path gets only the query."""
+    has_path = bool(to.partition("://")[2].partition("/")[2].strip("/"))
+    return Redirect(to=to, status=status, keep_path=has_path and not {"?", "#"}.intersection(to))

@@ -106,7 +106,9 @@ def add_routes(
             continue  # Its own labels are about its dashboard, or about all domains.
         notes += [note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS or not labelled.routes]
         routers = {claim.where: claim for claim in labelled.claims}
-        translated += [Translated(route, routers[labelled.routers[key]]) for key, route in labelled.routes.items()]
+        for key, route in labelled.routes.items():
+            where = labelled.routers[key]
+            translated.append(Translated(route, routers[where], tuple(labelled.details.get((where, key), ()))))
         secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
     if not translated:
         return Routed(result, secrets)

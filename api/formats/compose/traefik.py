@@ -11,21 +11,21 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
-from api.formats.compose.redirect_regex import translate_redirect
+from api.formats.compose.redirect_regex import WELL_KNOWN, translate_redirect
 from api.formats.compose.traefik_forward_auth import translate_forward_auth
 from api.formats.compose.traefik_labels import Declared, Middlewares, Options, check_labels, is_enabled, read_named
 from api.formats.compose.traefik_overlaps import ALWAYS, Claim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
 from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
-from consensus.model.expansion import get_allowance, spend
+from consensus.model.expansion import TooLarge, get_allowance, spend
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
 from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
@@ -39,13 +39,19 @@ _KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
 """Replacements of redirects that only add a slash or HTTPS, and so hide nothing."""
 ONLY_REDIRECTS = "no route: its requests are only redirected to HTTPS"
 _SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
-_OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login")
+_OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login", "hsts")
 """The settings that a route with a redirect may have."""
 _HARMLESS = frozenset((
     "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
-    "ratelimit", "retry",
+    "ratelimit", "retry", "stripprefixregex",
 ))  # fmt: skip
 """Middlewares that let no client in or out."""
+_REQUEST_HEADER = "headers.customrequestheaders."
+_PLAIN_HEADERS = frozenset((
+    "connection", "front-end-https", "upgrade", "x-forwarded-port", "x-forwarded-prefix", "x-forwarded-proto",
+    "x-forwarded-protocol", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme", "x-script-name", "x-url-scheme",
+))  # fmt: skip
+"""Request headers that only describe the connection. Overwriting any other may keep clients from forging a login."""
 
 
 class Labelled(Struct, kw_only=True):
@@ -53,11 +59,14 @@ class Labelled(Struct, kw_only=True):
 
     Attributes:
         routers: the place of the router whose settings a route has, by the route's key.
+        details: by a router's place and the key of its route, the routes for paths below it that a middleware treats
+            differently.
         secrets: the lines of ``htpasswd`` by the name of the secret.
     """
 
     routes: dict[tuple[str, str, bool], HttpRoute] = field(default_factory=dict)
     routers: dict[tuple[str, str, bool], str] = field(default_factory=dict)
+    details: dict[tuple[str, tuple[str, str, bool]], list[HttpRoute]] = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
     notes: list[Note] = field(default_factory=list)
     claims: list[Claim] = field(default_factory=list)
@@ -151,25 +160,33 @@ def _add_routes(
     result: Labelled, options: Options, tls: str, where: str, middlewares: Middlewares, backends: Backends
 ) -> None:
     """Add the routes of one router. Raises NotCarried."""
-    settings = {**_translate_settings(options, middlewares, where, result), "tls": tls}
+    settings = _translate_settings(options, tls, middlewares, where, result)
     matches = read_rule(options.get("rule", ""))
     domains = dict.fromkeys(match[0] for match in matches)
     if refused := [domain for domain in domains for hosts in settings["hosts"] if domain not in hosts]:
         raise NotCarried(f"{refused[0]} is not among the `allowedHosts` of its middlewares")
-    redirects = _find_domain_redirects(options, middlewares, domains, where, result)
+    redirects = _find_redirects(options, middlewares, domains, where, result, has_tls=tls != OFF)
     port = None
-    is_served = any(domain not in redirects for domain in domains)
+    is_served = any(None not in redirects[domain] for domain in domains)
     if is_served:
         given = backends.choose(options)
         port = _choose_port(given, backends.ports)
         settings |= {**_translate_balancing(given), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
     for domain, path, is_exact in matches:
-        if domain in redirects:
+        route = HttpRoute(domain=domain, path=path, exact=is_exact, tls=tls)
+        if (whole := redirects[domain].get(None)) is not None:
             fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}
-            fields["redirect"] = redirects[domain].of_path(path) if is_exact else redirects[domain]
+            route = replace(route, **fields, redirect=whole.of_path(path) if is_exact else whole)
+        elif is_exact and path in redirects[domain]:
+            route = replace(route, redirect=redirects[domain][path])
         else:
-            fields = _apply_strip(settings, path)
-        _add(result, HttpRoute(domain=domain, path=path, exact=is_exact, **fields), where)
+            route = replace(
+                route, **{name: value for name, value in settings.items() if name not in ("strip", "hosts")}
+            )
+            details = _list_details(route, path, settings["strip"], redirects[domain], where, result)
+            result.details[where, route.key] = list(details)
+            route = _apply_strip(route, path, settings["strip"], where, result)
+        _add(result, route, where)
     if "login" in settings and (caveat := settings["login"].forward.server.caveat):
         result.notes.append(Note(where, caveat))
     if is_served and port is None:
@@ -265,14 +282,22 @@ def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim
 
 
 def _may_refuse(middleware: Options) -> bool:
-    if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")):
+    if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known(middleware):
         return False
     passing = {*_HARMLESS, "redirectscheme", "stripprefix", "buffering"}
     return not middleware or any(
         option.partition(".")[0] not in passing
-        or option.startswith(("headers.customrequestheaders", "headers.allowedhosts"))
+        or option.startswith("headers.allowedhosts")
+        or (option.startswith(_REQUEST_HEADER[:-1]) and option.removeprefix(_REQUEST_HEADER) not in _PLAIN_HEADERS)
         for option in middleware
     )
+
+
+def _rewrites_well_known(middleware: Options) -> bool:
+    """Return whether the middleware is a ReplacePathRegex for public paths, as in Nextcloud's files."""
+    regex = middleware.get("replacepathregex.regex", "").replace("\\.", ".").removeprefix("^")
+    is_alone = all(option.startswith("replacepathregex.") for option in middleware)
+    return is_alone and regex.startswith(WELL_KNOWN) and "|" not in re.sub(r"\([^()]*\)", "", regex)
 
 
 def _add(result: Labelled, route: HttpRoute, where: str) -> None:
@@ -295,39 +320,40 @@ def _add(result: Labelled, route: HttpRoute, where: str) -> None:
 # -- settings
 
 
-def _translate_settings(options: Options, middlewares: Middlewares, where: str, result: Labelled) -> dict[str, Any]:
+def _translate_settings(
+    options: Options, tls: str, middlewares: Middlewares, where: str, result: Labelled
+) -> dict[str, Any]:
     """Return the fields of the router's routes.
 
-    `strip` has the prefixes that are stripped, `hosts` lists of allowed ones.
+    `strip` has the prefixes of each StripPrefix, and `hosts` lists of allowed ones.
     """
     if "tls.options" in options:
         raise NotCarried("its `tls.options` may ask for client certificates")
     for name in options:
         if not _ROUTER_OPTION.fullmatch(name):
             raise NotCarried(f"its `{name}` is not supported, and may protect the service")
-    settings: dict[str, Any] = {"strip": [], "hosts": []}
+    settings: dict[str, Any] = {"tls": tls, "strip": [], "hosts": []}
     for name in _expand_chain(options.get("middlewares", ""), middlewares):
         _add_middleware(settings, name, middlewares.get(name.removesuffix("@docker"), {}), where, result)
     return settings
 
 
-def _find_domain_redirects(
-    options: Options, middlewares: Middlewares, domains: Iterable[str], where: str, result: Labelled
-) -> dict[str, Redirect]:
-    """Return the redirects of the router's domains by patterns. The first middleware that has one for a domain wins."""
-    found: dict[str, Redirect] = {}
+def _find_redirects(
+    options: Options, middlewares: Middlewares, domains: Iterable[str], where: str, result: Labelled, *, has_tls: bool
+) -> dict[str, dict[str | None, Redirect]]:
+    """Return the redirects by patterns for each domain, as `translate_redirect` does. The first middleware wins."""
+    found: dict[str, dict[str | None, Redirect]] = {domain: {} for domain in domains}
     for name in _expand_chain(options.get("middlewares", ""), middlewares):
         chosen = middlewares.get(name.removesuffix("@docker"), {})
-        for domain in domains if "redirectregex.regex" in chosen else ():
+        for domain in found if "redirectregex.regex" in chosen else ():
             try:
-                redirect = translate_redirect(chosen, domain.lower())
+                found[domain] = translate_redirect(chosen, domain, has_tls=has_tls) | found[domain]
+            except TooLarge:
+                raise
             except ValueError as error:
-                if not _KEEPS_PATH.fullmatch(chosen.get("redirectregex.replacement", "")):
+                if _may_refuse(chosen):
                     raise NotCarried(f"middleware {name!r} may hide paths: {error}") from None
                 result.notes.append(Note(where, f"ignored: `redirectregex.regex` of middleware {name!r}: {error}"))
-                continue
-            if redirect is not None:
-                found.setdefault(domain, redirect)
     return found
 
 
@@ -383,12 +409,21 @@ def _add_middleware(settings: dict[str, Any], name: str, options: Options, where
                 ranges = tuple(each.strip() for each in value.split(","))
                 settings["allow_from"] = _intersect(settings.get("allow_from", ranges), ranges)
             case "stripprefix.prefixes":
-                settings["strip"] += [each.strip().rstrip("/") for each in value.split(",")]
+                settings["strip"].append([each.strip() for each in value.split(",") if each.strip()])
+            case "compress":
+                settings["compress"] = value.lower() not in FALSE
+            case _ if kind == "compress":
+                settings["compress"] = True
+                result.notes.append(Note(where, f"ignored: `{option}` of middleware {name!r}: text is sent with gzip"))
+            case "headers.stsseconds" if is_count(value):
+                settings["hsts"] = f"{int(value)}s" if int(value) else None
+            case "headers.customrequestheaders.x-forwarded-proto" if value == "https" and settings["tls"] != OFF:
+                pass  # Routes send it anyway.
             case "buffering.maxrequestbodybytes":
                 settings["max_body"] = int(value) if is_count(value) and int(value) else None
             case _ if kind in ("redirectregex", "redirectscheme", "stripprefix", "buffering"):
                 pass
-            case _ if not _may_refuse({option: value}):
+            case _ if not _may_refuse({option: value}) or _rewrites_well_known(options):
                 result.notes.append(Note(where, f"ignored: `{option}` of middleware {name!r}"))
             case _:
                 raise NotCarried(f"`{option}` of middleware {name!r} is not supported, and may protect the service")
@@ -410,9 +445,49 @@ def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ..
     return common
 
 
-def _apply_strip(settings: Mapping[str, Any], path: str) -> dict[str, Any]:
-    fields = {name: value for name, value in settings.items() if name not in ("strip", "hosts")}
-    return {**fields, "strip_path": path != "/" and path.rstrip("/") in settings["strip"]}
+def _list_details(
+    route: HttpRoute,
+    path: str,
+    strip: Sequence[Sequence[str]],
+    redirects: Mapping[str | None, Redirect],
+    where: str,
+    result: Labelled,
+) -> Iterator[HttpRoute]:
+    """Yield routes for the paths within `path`, that of the rule, which are stripped or redirected on their own."""
+    prefixes = [] if route.exact else list(dict.fromkeys(each for prefixes in strip for each in prefixes))
+    spend(values=len(prefixes) ** 2)
+    details = [
+        _apply_strip(replace(route, path=prefix.rstrip("/")), prefix, strip, where, result)
+        for prefix in prefixes
+        if prefix.rstrip("/") not in ("", route.path) and route.has(prefix)
+    ]
+    details += [
+        HttpRoute(domain=route.domain, path=each, exact=True, tls=route.tls, redirect=redirect)
+        for each, redirect in redirects.items()
+        if each is not None and each.startswith(path) and route.has(each)
+    ]
+    for detail in details:
+        get_allowance().spend_tree(detail)
+        if (problem := next(detail.problems(), None)) is None:
+            yield detail
+        else:
+            result.notes.append(Note(where, f"ignored: its middlewares for {detail.path}: {problem[1]}"))
+
+
+def _apply_strip(
+    route: HttpRoute, path: str, strip: Iterable[Sequence[str]], where: str, result: Labelled
+) -> HttpRoute:
+    """Return the route of `path` with what the middlewares strip: each the first of its prefixes that matches."""
+    stripped = ""
+    for prefixes in strip:
+        rest = f"{path.rstrip('/')}/".removeprefix(stripped)
+        stripped += next((each for each in prefixes if rest.startswith(each)), "").rstrip("/")
+    if not stripped or stripped == route.path.rstrip("/"):
+        return replace(route, strip_path=bool(stripped))
+    if route.path.startswith(f"{stripped}/"):
+        return replace(route, strip_prefix=stripped)
+    result.notes.append(Note(where, f"ignored: {stripped} is not stripped from {path}, as it ends within a segment"))
+    return route
 
 
 def _choose_port(service: Options, ports: Iterable[int]) -> int | None:

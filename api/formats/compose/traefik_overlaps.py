@@ -57,10 +57,11 @@ class Claim(Struct, frozen=True, kw_only=True):
 
 
 class Translated(Struct, frozen=True):
-    """A route, with a claim of the router whose settings it has."""
+    """A route, with a claim of the router whose settings it has, and that router's routes for paths within it."""
 
     route: HttpRoute
     router: Claim
+    details: tuple[HttpRoute, ...] = ()
 
 
 def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes: list[Note]) -> list[Translated]:
@@ -88,7 +89,7 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
                 continue
             is_bare = path == route.path and all(claim.where != chosen.router.where for claim in matching)
             if is_bare and not route.domain.startswith(WILDCARD):
-                added[replace(chosen, route=_redirect_to_folder(route))] = None
+                added[Translated(_redirect_to_folder(route), chosen.router)] = None
             else:
                 rival, problem = conflict
                 shown = domain + path.removesuffix(_OTHER)
@@ -98,13 +99,20 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
     notes += (note for note in _note_prefixes(claims, routes_by_domain) if not refusals)
     for where in sorted({each.router.where for each in secure_only}):
         notes.append(Note(where, "plain HTTP is redirected to HTTPS, since Traefik guards it in another way"))
-    return [
-        *(
-            replace(each, route=replace(each.route, keep_http=False)) if each in secure_only else each
-            for each in routes
-        ),
-        *added,
-    ]
+    for each in added:
+        routes_by_domain[each.route.domain].append(each)
+    closed = []
+    for each in routes:
+        keep_http = each.route.keep_http and each not in secure_only
+        others = routes_by_domain[each.route.domain]
+        # A detail takes requests only from its own route, and so opens nothing.
+        details = [
+            one
+            for one in each.details
+            if _choose_route(others, one.path if one.exact else f"{one.path}/{_OTHER}") is each
+        ]
+        closed += [Translated(replace(one, keep_http=keep_http), each.router) for one in (each.route, *details)]
+    return [*closed, *added]
 
 
 def _note_prefixes(claims: Iterable[Claim], routes_by_domain: Mapping[str, Sequence[Translated]]) -> Iterator[Note]:

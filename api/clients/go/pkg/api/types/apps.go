@@ -660,6 +660,8 @@ type HttpRoute struct {
 	// Probe: the path that each node requests now and then to see whether the route works, by default Path. off leaves
 	// only the requests of visitors.
 	Probe string `json:"probe,omitempty"`
+	// StripPrefix: replicas get the path without this beginning of Path, such as /api of /api/v1.
+	StripPrefix string `json:"strip_prefix,omitempty"`
 
 	rest string // of a newer server
 }
