@@ -11,6 +11,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.strategy import RollingUpdate, Strategy
 from consensus.model.task import Task
+from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.state import State
 
 
@@ -30,8 +31,16 @@ def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | Non
         return False
     if strategy is not None and not (isinstance(strategy, RollingUpdate) and not strategy.asks_for_overlap):
         return False
+    if _hands_over_volume(state, app, spec):
+        return False
     seen = {task.status.listens for task in state.list_app_tasks(app.name) if not task.status.final}
     return False in seen and True not in seen
+
+
+def _hands_over_volume(state: State, app: App, spec: AppSpec) -> bool:
+    """The only writer of a volume never overlaps anyway, and it keeps running until its successor has its image."""
+    volumes = list_single_writer_volumes(state, app, spec)
+    return any(each.type != "hostpath" and each.name in app.spec.written_volumes for each in volumes)
 
 
 def _may_be_silent(spec: AppSpec) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 
@@ -55,3 +56,25 @@ def test_only_the_scheduler_stops_first_and_it_returns_after_a_failure(cluster, 
     count = len(read_releases("beat"))
     wait_until(lambda: read_releases("beat")[count:].startswith("2"), 60, "the old scheduler")
     assert run("stack", "rm", "singletons").exit_code == 0
+
+
+SLOW = """
+x-box: &box {image: "busybox:local", restart: always}
+services:
+  worker:
+    <<: *box
+    command: [sh, -c, 'trap "sleep TAKES; exit" TERM; sleep 9999 & wait']
+    stop_grace_period: 30m
+"""
+
+
+@pytest.mark.soak
+def test_a_worker_may_take_longer_to_stop_than_the_default_deadline(cluster, tmp_path):
+    run, file = command_line(cluster, 1), tmp_path / "compose.yaml"
+    for takes_s in (660, 0):
+        file.write_text(SLOW.replace("TAKES", str(takes_s)))
+        begun_s = time.monotonic()
+        deployed = run("stack", "deploy", "slow", "-f", str(file), "--timeout", "30m")
+        assert deployed.exit_code == 0, deployed.output
+    assert time.monotonic() - begun_s >= 660, "the old worker was killed"
+    assert run("stack", "rm", "slow").exit_code == 0

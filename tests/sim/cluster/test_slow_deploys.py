@@ -8,6 +8,7 @@ import pytest
 import trio
 import yaml
 
+from runtime.engine.errors import EngineError
 from runtime.health import sockets
 from runtime.tasks import restart_grace
 from tests.support.waiting import wait_until
@@ -48,7 +49,7 @@ class Shop:
         for name, keys in services.items():
             variables = {"NAME": f"{name}{release}", **{key: str(keys[key]) for key in keys if key.isupper()}}
             services[name] = {**base, **{key: keys[key] for key in keys if not key.isupper()}, "environment": variables}
-        self.file.write_text(yaml.safe_dump({"name": "shop", "services": services}))
+        self.file.write_text(yaml.safe_dump({"name": "shop", "services": services, "volumes": {"data": {}}}))
         self.story.clear()
         return self.run("stack", "deploy", "-f", str(self.file), "--timeout", "30m", status=status)
 
@@ -97,7 +98,7 @@ def test_a_dependency_has_its_own_deadline(shop):
 
 @pytest.mark.parametrize(
     "keys",
-    [{}, {"deploy": {"update_config": {"order": "stop-first"}}}, {"volumes": ["/data"]}],
+    [{}, {"deploy": {"update_config": {"order": "stop-first"}}}, {"volumes": ["data:/data"]}],
     ids=["singleton", "stop-first", "only-writer"],
 )
 def test_a_replica_gets_its_grace_period(shop, keys):
@@ -114,6 +115,13 @@ def test_a_rollback_waits_for_the_grace_period_and_restores_the_singleton(shop):
     assert "no progress for 15 s" in output
     assert "fail, too" not in output
     assert shop.story == ["worker1 ends", "worker2 starts", "worker2 ends", "worker1 starts"]
+
+
+def test_a_worker_with_a_volume_keeps_running_if_its_successor_lacks_an_image(shop):
+    shop.deploy(1, worker={"volumes": ["data:/data"]})
+    shop.cluster.node(1).engine.pull_error = EngineError("no such image")
+    shop.deploy(2, status=1, worker={"volumes": ["data:/data"], "image": "typo:local"})
+    assert shop.story == []
 
 
 @pytest.mark.parametrize(
