@@ -18,6 +18,8 @@ _REQUESTS = frozenset(
     {
         "PUT /stacks/{stack_name}",
         "POST /stacks/{stack_name}/revert",
+        "GET /stacks/{stack_name}/deploys",
+        "GET /stacks/{stack_name}/deploys/{number}",
         "POST /manifests",
         "POST /helm/releases",
         "PUT /helm/releases/{release_name}",

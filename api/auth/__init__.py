@@ -5,6 +5,7 @@ tokens.py         JWTs
 oidc/             logins at OpenID Connect providers
 api_keys.py       API keys
 run_tokens.py     the tokens of runs that deploy stacks; run_identity.py: their rights
+deploy_identity.py  the permissions of the later steps of a stack deploy
 passwords.py      password hashes; weak_passwords.py: the passwords that are refused
 totp.py           the codes of a second factor
 revocable.py      ends uploads and downloads after a revocation

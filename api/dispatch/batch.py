@@ -112,12 +112,12 @@ async def _run_one(call: Call, names: Names | None) -> Result:
 
 
 async def run_atomically(
-    batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = (), last: AnyCommand | None = None
+    batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = (), last: Sequence[AnyCommand] = ()
 ) -> list[Result]:
     """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
 
-    `last` is a command of the request itself, which is applied after them, and has the last of the titles. The
-    handler must authorise it: the namespaces of the route's permission do not limit it.
+    `last` are commands of the request itself, which are applied after them, and have the last titles. The handler
+    must authorise them: the namespaces of the route's permission do not limit them.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.
@@ -127,8 +127,9 @@ async def run_atomically(
         prepared = await _prepare_all(batch, operations, titles, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
         parts = [(one.reach, one.require_command()) for one in prepared]
-        if last is not None:
-            parts, target = [*parts, (None, last)], f"{batch.target}, with {target}"
+        if last:
+            parts += [(None, command) for command in last]
+            target = f"{batch.target}, with {target}" if target else batch.target
         outcome = await batch.submit_batch(parts, target=target)
         if isinstance(outcome, Refusal):
             raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.decrypted import DecryptedValue, DecryptedValues
-from api.formats.apply.deploying import DeployedObject
+from api.formats.apply.execution import DeployedObject
 from api.formats.apply.wanted import OWNER
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm import hiding, masking

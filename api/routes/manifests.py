@@ -11,8 +11,10 @@ from msgspec.structs import asdict
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.deploying import DeployedObject, delete, deploy
+from api.formats.apply.deploying import delete, deploy
+from api.formats.apply.execution import DeployedObject
 from api.formats.apply.stages import Stage
+from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
@@ -33,13 +35,15 @@ class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         objects: what the YAML documents of manifests contain.
         namespace: the namespace of all objects; by default the one that they name.
         dry_run: whether to return the changes without making them.
-        stage: as for the deploy of a stack. Only the runs of a stack from git have stages.
+        stage, atomic, timeout: as for the deploy of a stack. Only the runs of a stack from git have them.
     """
 
     objects: list[dict[str, Any]]
     namespace: Name | None = None
     dry_run: bool = False
     stage: Stage | None = None
+    atomic: bool = False
+    timeout: Timeout | None = None
 
 
 class ManifestsAnswer(Struct, frozen=True, kw_only=True):
@@ -47,7 +51,7 @@ class ManifestsAnswer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         warnings: what the objects do otherwise than on Kubernetes.
-        deferred, checkpoint: as in the answer to the deploy of a stack.
+        deferred, checkpoint, deploy: as in the answer to the deploy of a stack.
     """
 
     namespace: str
@@ -56,6 +60,7 @@ class ManifestsAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     deferred: list[DeployedObject] = []
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 async def apply_manifests(call: Call) -> Response:
@@ -65,6 +70,15 @@ async def apply_manifests(call: Call) -> Response:
     """
     body = await call.decode_body(ManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
+    if body.atomic and call.identity.run is None:
+        raise InvalidRequest("atomic: expected false; manifests are a stack only if they are deployed from git")
+    submission = Submission(atomic=body.atomic, stage=body.stage, timeout_s=body.timeout or 0.0, content=body.objects)
+    if not body.dry_run and (own := find_own_deploy(call, namespace, submission)) is not None:
+        return Response(ManifestsAnswer(namespace=namespace, message="The deploy was submitted before", **asdict(own)))
+    return await replanning(call, namespace, lambda: _apply_once(call, namespace, body, submission))
+
+
+async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submission: Submission) -> Response:
     state = call.state
     # A stack from git is all that its files describe, so nothing stays of earlier files. It takes over what
     # was applied by hand, before the move to git or as a quick repair.
@@ -90,7 +104,7 @@ async def apply_manifests(call: Call) -> Response:
         owner=owner,
         prune=owner is not None,
         dry_run=body.dry_run,
-        stage=body.stage,
+        submission=submission,
     )
     message = "Nothing was changed" if body.dry_run else "Manifests applied successfully"
     return Response(ManifestsAnswer(namespace=namespace, message=message, **asdict(done)))

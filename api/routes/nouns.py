@@ -60,6 +60,7 @@ from api.routes import (
     services,
     silences,
     single_sign_on,
+    stack_deploys,
     stacks,
     survival,
     tenants,
@@ -77,6 +78,7 @@ from api.routes import (
 MODULES = (
     apps,
     stacks,
+    stack_deploys,
     manifests,
     helm_repositories,
     helm_charts,

@@ -4,27 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Annotated
 
 import msgspec
 import trio
-from msgspec import Struct
-from msgspec.structs import replace
+from msgspec import Meta, Struct
+from msgspec.structs import asdict, replace
 
 from api.containers.app_logs import LogSource
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.formats.apply.checkpoints import has_broken, list_names, make_id, note_objects, plan_return
-from api.formats.apply.deploying import DeployedObject, carry_out, refuse_other_users
+from api.formats.apply.deploying import refuse_other_users
+from api.formats.apply.execution import DeployedObject
+from api.formats.apply.submission import Timeout, replanning
 from api.formats.apply.substitutions import name_references
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
+from api.formats.compose.rollbacks import return_to_deploy, undo_last_deploy
 from api.formats.compose.stack_variables import list_secret_variables
-from api.formats.compose.stored_files import list_own_volumes, load_files, plan_earlier_files, plan_storage
+from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
-from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
@@ -37,15 +40,12 @@ from api.views.stack import (
     StackDetail,
     StackItem,
     apps_by_stack,
-    find_files_secret,
     list_stack_names,
     stack_detail,
     stack_item,
 )
-from consensus.commands import SetStackCheckpoint
 from consensus.model.app import App
 from consensus.model.namespace import Name, short
-from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -56,16 +56,20 @@ from consensus.store.tables import list_labelled
 
 
 class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Why a deploy is taken back. The body may be left out.
+    """What to roll back. The body may be left out.
 
     Attributes:
         checkpoint: from the answer of the deploy. The request is refused if another deploy has followed.
         failed: the apps and jobs that have failed. Nothing is done unless the deploy has changed one of them that
             worked before. An empty list stands for a failure of the deploy itself.
+        to: the number of a retained deploy. Its version is deployed again, atomically.
+        timeout: with `to`, as for a deploy.
     """
 
     checkpoint: str | None = None
     failed: list[str] | None = None
+    to: Annotated[int, Meta(ge=1)] | None = None
+    timeout: Timeout | None = None
 
 
 def _visible(context: ReadContext, name: str) -> bool:
@@ -110,7 +114,7 @@ async def deploy_stack(call: Call) -> Response:
     """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
     All objects change together, or none does. Updates of apps then proceed by their strategies. Services that were
-    stopped, or have exited or failed, start again.
+    stopped, or have exited or failed, start again. With `atomic`, the cluster finishes the deploy or rolls it back.
     """
     body = await call.decode_body(StackBody)
     name = parse_stack_name(call.path["stack_name"])
@@ -130,35 +134,23 @@ def parse_stack_name(text: str) -> str:
 
 
 async def revert_stack(call: Call) -> Response:
-    """Return all apps, jobs and network policies that the last deploy has changed to what they were before, as one
-    change. The data in volumes stays as it is. Without `failed`, a second request undoes the first."""
+    """Roll back the apps, jobs and network policies that the last deploy has changed, or return to an earlier deploy.
+
+    The data in volumes stays as it is. Without `failed` and `to`, a second request undoes the first.
+    """
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
     require_visible_apps(call)
-    name, state = call.path["stack_name"], call.state
+    name = call.path["stack_name"]
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
-    known = state.last_deploys.get(name)
-    if (known is None or (known.is_spent and known.failure is not None)) and body.failed is None:
-        raise Conflict(f"stack {name!r} has no deploy to take back; `hivemind app rollback` returns a single service")
-    if known is not None and body.checkpoint not in (None, known.id):
-        raise Conflict(f"stack {name!r} was deployed again meanwhile, so nothing is taken back")
-    is_foreign = known is not None and call.identity.run is not None and not known.is_of_run
-    if known is None or is_foreign or (body.failed and not has_broken(known.before, body.failed)):
-        return Response(StackAnswer(name=name, message="There was nothing to take back", objects=[], warnings=[]))
-    planned, warnings = await trio.to_thread.run_sync(
-        partial(plan_return, state, name, known.before, is_asked=body.failed is None)
-    )
-    before = note_objects(state, name, list_names(planned)) if body.failed is None else known.earlier
-    checkpoint = None if before is None else StackCheckpoint(stack=name, id=make_id(), before=before)
-    # The status of a stack from a repository has its failed run.
-    if body.failed and not known.is_of_run:
-        files = find_files_secret(state, name)
-        failure = FailedDeploy(names=list(body.failed), began_at_s=0.0 if files is None else files.updated_at_s)
-        checkpoint = StackCheckpoint(stack=name, id=make_id(), before=before or ReplacedObjects(), failure=failure)
-    more = await plan_earlier_files(call, name, known.before.files_version)
-    call.is_recovery = body.failed is not None
-    done = await carry_out(call, planned, more, SetStackCheckpoint(name, checkpoint))
-    message = "Stack is returning to what it was before"
-    return Response(StackAnswer(name=name, message=message, objects=done.objects, warnings=warnings))
+    if body.to is None:
+        done = await replanning(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
+    elif body.checkpoint is not None or body.failed is not None:
+        raise InvalidRequest("to: expected neither `checkpoint` nor `failed` with it")
+    else:
+        done = await replanning(call, name, partial(return_to_deploy, call, name, body.to, body.timeout or 0.0))
+    if done is None:
+        return Response(StackAnswer(name=name, message="There was nothing to roll back", objects=[], warnings=[]))
+    return Response(StackAnswer(name=name, message="Stack rollback started", **asdict(replace(done, checkpoint=None))))
 
 
 async def read_compose_file(call: Call) -> Response:

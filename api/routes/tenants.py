@@ -207,7 +207,7 @@ async def delete_tenant(call: Call) -> Response:
     command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes)
     if operations:
         titles = [*(each.path.partition("?")[0] for each in operations), f"/tenants/{tenant.id}"]
-        await run_atomically(call, operations, titles=titles, last=command)
+        await run_atomically(call, operations, titles=titles, last=[command])
     else:
         await call.propose(command)
     return Response(Message(id=tenant.id, message="Tenant deleted successfully"))

@@ -17,7 +17,7 @@ owner.py           objects that act without a request, with their owners
 pipeline.py        pipelines; pipeline_run.py: their runs
 preview.py         previews of pull requests
 service.py         services
-stack.py           stacks; stack_source.py: the repositories that they follow
+stack.py           stacks; stack_source.py: the repositories that they follow; stack_deploy.py: their deploys
 tenant.py          tenants and their use
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions

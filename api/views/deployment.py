@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -14,7 +15,7 @@ from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Deployment, DeploymentStatus, HookRun, steps_of
+from consensus.model.deployment import Deployment, DeploymentStatus, FailedReplica, HookRun, steps_of
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
@@ -198,12 +199,12 @@ def deployment_detail(state: State, deployment: Deployment, now_s: float) -> Dep
         started_at=time_or_none(deployment.started_at_s),
         completed_at=time_or_none(deployment.completed_at_s),
         hooks=[_hook_item(state, hook) for hook in deployment.hook_runs],
-        failed_replicas=_failed_replicas(deployment),
+        failed_replicas=describe_failed_replicas(deployment.failed_replicas),
         reason=deployment.reason,
     )
 
 
-def _failed_replicas(deployment: Deployment) -> list[FailedReplicaItem]:
+def describe_failed_replicas(replicas: Iterable[FailedReplica]) -> list[FailedReplicaItem]:
     return [
         FailedReplicaItem(
             container_id=replica.container_id,
@@ -211,7 +212,7 @@ def _failed_replicas(deployment: Deployment) -> list[FailedReplicaItem]:
             message=replica.message,
             logs="".join(f"{line}\n" for line in replica.last_lines),
         )
-        for replica in deployment.failed_replicas
+        for replica in replicas
     ]
 
 
@@ -236,7 +237,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
         message=message,
         awaits=awaits,
         app_name=short(deployment.app),
-        failed_replicas=_failed_replicas(deployment),
+        failed_replicas=describe_failed_replicas(deployment.failed_replicas),
     )
 
 

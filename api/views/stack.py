@@ -10,6 +10,7 @@ from msgspec import Struct, field
 from api.views.app import AppItem, app_item
 from api.views.domain import make_url
 from api.views.on_demand import OnDemand
+from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_source import StackSource, describe_source
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -47,6 +48,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
         protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        deploy: the newest deploy; null if the stack has none on record.
     """
 
     name: str
@@ -60,6 +62,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
     message: str = ""
     protection: Protection = "stateless"
     deployed_at: str | None = None
+    deploy: StackDeploySummary | None = None
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
@@ -131,7 +134,9 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     return [each for _, each in sorted(newest.items()) if is_current(each)]
 
 
-def _describe_empty_stack(state: State, name: str, source: StackSource | None) -> StackDetail:
+def _describe_empty_stack(
+    state: State, name: str, source: StackSource | None, now_s: float, deploy_watch_s: float
+) -> StackDetail:
     pipeline, run = find_stack_pipeline(state, name), None if source is None else source.last_run
     by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
     return StackDetail(
@@ -142,6 +147,7 @@ def _describe_empty_stack(state: State, name: str, source: StackSource | None) -
         updated_at=format_utc(0.0 if pipeline is None else pipeline.updated_at_s),
         services=[],
         source=source,
+        deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
     )
 
 
@@ -159,7 +165,7 @@ def _decide_status(state: State, apps: Sequence[App], statuses: Sequence[str], *
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
     source = describe_source(state, name)
     if not apps:
-        return _describe_empty_stack(state, name, source)
+        return _describe_empty_stack(state, name, source, now_s, deploy_watch_s)
     files = find_files_secret(state, name)
     stored_at_s, checkpoint = 0.0 if files is None else files.updated_at_s, state.last_deploys.get(name)
     # The return from a failed deploy stores the earlier files again, and must not hide the failure.
@@ -189,6 +195,7 @@ def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, dep
             {*(short(app.name) for app in apps if app.failed_rollout in ids), *(failure.names if failure else ())}
         ),
         deployed_at=format_utc(deployed_at_s),
+        deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
         deployment_ids=ids,
         source=source,
         watched_apps=[short(app.name) for app in new if now_s < find_proven_at_s(state, app, now_s, deploy_watch_s)],

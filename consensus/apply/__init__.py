@@ -39,7 +39,8 @@ origin.py          the conditions of a user's command, its idempotency key and i
 ownership.py       the owners of objects, from their creation and when a user leaves
 destinations.py    who has changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
-stack.py           the checkpoints of stacks
+stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
+stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
@@ -112,6 +113,7 @@ from consensus.apply import (
     service,
     setting,
     stack,
+    stack_deploy,
     subnets,
     task,
     tenant,
@@ -338,6 +340,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetCatalogSource: catalog_source.set_source,
     commands.DeleteCatalogSource: catalog_source.delete,
     commands.SetStackCheckpoint: stack.set_checkpoint,
+    commands.BeginStackDeploy: stack_deploy.begin,
+    commands.AdvanceStackDeploy: stack_deploy.advance,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,
     commands.AdvancePreview: preview.advance,

@@ -18,6 +18,7 @@ from consensus.model.job import JobSpec
 from consensus.model.ownership import Person
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, not_found
 from consensus.queries import owners
+from consensus.queries.stack_deploys import list_retained_specs
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -94,11 +95,12 @@ def forget(draft: Draft, command: ForgetImages) -> AnyOutcome:
 
 
 def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[str, str]]:
-    """The namespaces and digests of the images that the apps, jobs, deployments and pipelines of `namespaces` use."""
+    """The namespaces and digests of the images that the apps, jobs, deploys and pipelines of `namespaces` use."""
     specs: list[AppSpec | JobSpec] = [
         state.specs[key] for key in state.find(lookups.IN_NAMESPACE["specs"], *namespaces)
     ]
     specs += [state.jobs[key].spec for key in list_keys(state, "jobs", *namespaces)]
+    specs += [spec for stack in namespaces for spec in list_retained_specs(state, stack)]
     used = {(spec.namespace, digest_in(image)) for spec in specs for image in images_of(spec)}
     for deployment in map(state.deployments.__getitem__, list_keys(state, "deployments", *namespaces)):
         if _may_go_on(state, deployment):

@@ -272,7 +272,7 @@ def _waits_for_a_winner(deployment: Deployment) -> bool:
     return isinstance(strategy, ABTesting) and strategy.manual and deployment.step == 1 and running
 
 
-def rollback(draft: Draft, command: RollbackDeployment) -> AnyOutcome:
+def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled back by hand") -> AnyOutcome:
     deployment = draft.state.deployments.get(command.deployment_id)
     if deployment is None:
         return not_found("deployment", command.deployment_id)
@@ -299,7 +299,7 @@ def rollback(draft: Draft, command: RollbackDeployment) -> AnyOutcome:
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is nothing to roll back")
     elif (refusal := _refuse_rollback(draft, deployment)) is not None:
         return refusal
-    deployment = rollout.turn_back(draft, app, deployment, "rolled back by hand")
+    deployment = rollout.turn_back(draft, app, deployment, reason)
     rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.apply import apply_command, apply_resolved, batch, naming, ownership
+from consensus.apply import apply_command, apply_resolved, batch, naming, ownership, stack_deploy
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
@@ -37,7 +37,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
             outcome = overdraft(draft) or outcome
         if isinstance(outcome, Refusal):
             return draft.start_over(), outcome
-        ownership.track(draft)
+        _track(draft)
         return draft, outcome
     remembered = _remembered(draft, origin)
     if remembered is not None:
@@ -55,7 +55,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     if isinstance(outcome, Refusal):
         draft = draft.start_over()
     else:
-        ownership.track(draft)
+        _track(draft)
     if origin.once is not None and not isinstance(outcome, Refusal):
         once = origin.once
         draft.put_once(
@@ -69,6 +69,12 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
         )
     draft.add_audit_note(_note(draft, origin, outcome))
     return draft, outcome
+
+
+def _track(draft: Draft) -> None:
+    """Update the rows that follow from the whole entry."""
+    ownership.track(draft)
+    stack_deploy.track(draft)
 
 
 def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:

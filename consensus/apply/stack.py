@@ -6,23 +6,26 @@ from consensus.apply.draft import Draft
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.outcomes import AnyOutcome, Done
+from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stack_drift import list_members
 
 
 def set_checkpoint(draft: Draft, command: SetStackCheckpoint) -> AnyOutcome:
-    if command.checkpoint is None:
-        forget_checkpoint(draft, command.stack)
-    else:
+    if command.checkpoint is not None:
         draft.put(command.checkpoint)
+    elif command.stack in draft.state.last_deploys:
+        draft.delete(StackCheckpoint, command.stack)
     return Done()
 
 
 def forget_checkpoint(draft: Draft, stack: str) -> None:
-    if stack in draft.state.last_deploys:
+    """Delete the checkpoint, unless an open deploy may still roll back to it."""
+    row = find_open_deploy(draft.state, stack)
+    if stack in draft.state.last_deploys and (row is None or row.mode != "atomic"):
         draft.delete(StackCheckpoint, stack)
 
 
 def forget_with_last_app(draft: Draft, stack: str) -> None:
     """Keep a later stack of this name from returning to the services of the one that is gone."""
     if stack in draft.state.last_deploys and all(kind != "app" for kind, _ in list_members(draft.state, stack)):
-        forget_checkpoint(draft, stack)
+        draft.delete(StackCheckpoint, stack)

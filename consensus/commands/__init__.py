@@ -28,7 +28,7 @@ node.py            nodes
 overlay.py         the overlay
 ownership.py       the owners of objects
 pipeline.py        pipelines and their runs
-stack.py           the way back from the deploy of a stack
+stack.py           the deploys of stacks, and their rollback targets
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
@@ -215,7 +215,7 @@ from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.security_policy import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.commands.service import CreateService, DeleteService, UpdateService
 from consensus.commands.setting import ChangeSettings, SetSetting, UnsetSetting
-from consensus.commands.stack import SetStackCheckpoint
+from consensus.commands.stack import AdvanceStackDeploy, BeginStackDeploy, SetStackCheckpoint
 from consensus.commands.task import (
     CreateTasks,
     PlaceTasks,
@@ -492,6 +492,8 @@ AnyCommand = (
     | ReportPoll
     | WatchStackFiles
     | SetStackCheckpoint
+    | BeginStackDeploy
+    | AdvanceStackDeploy
     | SetOwnership
     | ReportDomains
     | SetDomainPage

@@ -1,9 +1,10 @@
-"""The way back from the deploy of a stack."""
+"""The deploys of stacks, and their rollback targets."""
 
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
+from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
 
 
 class SetStackCheckpoint(Command, frozen=True):
@@ -11,3 +12,38 @@ class SetStackCheckpoint(Command, frozen=True):
 
     stack: str
     checkpoint: StackCheckpoint | None
+
+
+class BeginStackDeploy(Command, frozen=True, kw_only=True):
+    """Records a deploy, at the end of the batch that has its first changes. It supersedes an open deploy.
+
+    Attributes:
+        pending: the objects that the batch has not brought to their wanted state; None for those to delete.
+        previous_version: the version of the stack's newest deploy when this one was planned. The command is refused if
+            that has changed, or if `row` does not have the next number.
+    """
+
+    row: StackDeploy
+    pending: ReplacedObjects
+    previous_version: int = 0
+
+
+class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
+    """Moves an open deploy on, alone or at the end of the batch of a step. Refused unless the deploy has `version`.
+
+    Attributes:
+        applied: what the batch has done.
+        aborts: the rollouts to roll back.
+        failures, warnings: added to those of the deploy.
+        message: replaces that of the deploy, unless it is empty.
+    """
+
+    stack: str
+    number: int
+    version: int
+    status: StackDeployStatus
+    applied: tuple[ObjectChange, ...] | None = None
+    aborts: tuple[str, ...] = ()
+    failures: tuple[DeployFailure, ...] = ()
+    warnings: tuple[str, ...] = ()
+    message: str = ""

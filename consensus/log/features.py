@@ -121,7 +121,7 @@ from consensus.commands.second_factor import (
 from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.service import CreateService
 from consensus.commands.setting import ChangeSettings
-from consensus.commands.stack import SetStackCheckpoint
+from consensus.commands.stack import AdvanceStackDeploy, BeginStackDeploy, SetStackCheckpoint
 from consensus.commands.task import Placement, RemoveTasks, TaskReport
 from consensus.commands.tenant import (
     AssignNamespace,
@@ -301,6 +301,8 @@ ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
 ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
+STACK_DEPLOYS = 6
+"""From this level on, each deploy of a stack is a row, which the leader finishes or rolls back."""
 STORED_RESPONSES = 6
 """From this level on, the cluster stores the responses of requests with an Idempotency-Key."""
 DECRYPTED_VALUES = 6
@@ -437,6 +439,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportPoll: OBSERVED_SYNC,
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
+    BeginStackDeploy: STACK_DEPLOYS,
+    AdvanceStackDeploy: STACK_DEPLOYS,
     SetOwnership: OWNERS,
     ClaimRequest: STORED_RESPONSES,
     StoreResponses: STORED_RESPONSES,

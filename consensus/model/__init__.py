@@ -40,6 +40,7 @@ isolation.py         networks of containers; network_policy.py: policies for con
 ownership.py         for whom an object acts
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_stack.py    a stack as the target of a pipeline
+stack_deploy.py      the deploys of stacks
 stack_checkpoint.py  what the last deploy of a stack has replaced
 pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them
 ssh.py               SSH addresses of repositories, and host keys

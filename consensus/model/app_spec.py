@@ -29,6 +29,8 @@ DRAIN_TIMEOUT_S = 1.0
 RELEASE_LABEL = "hivemind.release"
 STACK_LABEL = "hivemind.stack"
 """The label of the apps of a stack; its value is the stack's name."""
+HOOK_LABEL = "hivemind.hook"
+"""The label of the objects that a hook of a Helm release created. They come and go, and deploys leave them alone."""
 EndpointMode = Literal["vip", "dnsrr"]
 _NO_PORTS: frozenset[HostPort] = frozenset()
 _EVERYWHERE = ("",)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec import Struct, field
 
 from consensus.model.app_spec import AppSpec
@@ -24,6 +26,10 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     policies: dict[str, NetworkPolicy | None] = field(default_factory=dict)
     down: list[str] = field(default_factory=list)
     files_version: int = 0
+
+    def has_broken(self, failed: Iterable[str]) -> bool:
+        """Return whether the deploy has changed one of the `failed` apps and jobs, which was not down before."""
+        return any((name in self.apps or name in self.jobs) and name not in self.down for name in failed)
 
 
 class ComingPorts(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -42,6 +42,7 @@ second_factors.py   who has a second factor, and who must set one up
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one
 sealed.py           where the replicated state has values that the member key seals
 stop_order.py       the order in which apps that are stopped or deleted together end
+stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
 unresolved_references.py  the secret references that a container would get as literal text, and their fix
 update_snapshots.py which snapshots are due before updates, and which are in use

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.mounts import DataMount
@@ -16,6 +16,7 @@ from consensus.model.observability_settings import LoggingSettings, TracingSetti
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_deploys import list_deploys, list_retained_specs
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -95,8 +96,14 @@ def _uses(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpe
 
 
 def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
-    """Return the versions that stored specs use, including those that an app can be rolled back to."""
-    return frozenset(mount.used_version for *_, mount in _uses(state, table, key) if mount.used_version)
+    """Return the versions that stored specs use, including those that an app or a stack can be rolled back to."""
+    used = {mount.used_version for *_, mount in _uses(state, table, key)}
+    stack, name = map_namespaces(state, table)(key) or "", short(key)
+    for spec in list_retained_specs(state, stack):
+        used.update(mount.used_version for mount in list_data_mounts(spec, table) if mount.name == name)
+    if (table, name) == ("secrets", STACK_LABEL):
+        used.update(row.objects.files_version for row in list_deploys(state, stack))
+    return frozenset(filter(None, used))
 
 
 def list_users(state: State, table: str, key: str) -> list[str]:

@@ -16,6 +16,7 @@ from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
+from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stop_order import compute_longest_stop_s, may_run
 from consensus.store.state import State
 
@@ -56,11 +57,17 @@ def find_deadline_s(
     elif stops_s := list(_list_longest_stops_s(state, app)):
         # An old replica is told to stop in the wake of the last progress.
         moved_at_s = max(moved_at_s, min(wall_s, moved_at_s + max(stops_s)))
-    deadline_s = moved_at_s + strategy.progress_deadline_s
+    deadline_s = moved_at_s + find_patience_s(state, app, strategy)
     if strategy.has_own_deadline:
         return deadline_s
     starting = (*tasks, *(task for each in awaited for task in state.list_app_tasks(each.name)))
     return max([deadline_s, *(_find_start_limit_s(state, task, wall_s) for task in starting)])
+
+
+def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:
+    """Return how long an app may make no progress. The default is never shorter than its deploy's `--timeout`."""
+    deploy = None if strategy.has_own_deadline else find_open_deploy(state, app.spec.namespace)
+    return max(strategy.progress_deadline_s, 0.0 if deploy is None else deploy.timeout_s)
 
 
 def find_first_start_deadline_s(state: State, app: App, wall_s: float, strategy: BaseStrategy | None = None) -> float:

@@ -83,8 +83,24 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
         return []
     # A lost replica of a running app does not wait for updates: that would prolong an outage.
     awaits_updates = app is not None and (revision != app.revision or must_complete(state, app))
-    measured = (measure_dependency(state, dependency, awaits_updates=awaits_updates) for dependency in spec.depends_on)
+    dependencies = spec.depends_on
+    if _is_restored(state, spec.namespace, is_update=app is not None and revision != app.revision):
+        dependencies = [each for each in dependencies if each.condition != "completed"]
+    measured = (measure_dependency(state, dependency, awaits_updates=awaits_updates) for dependency in dependencies)
     return [awaited for awaited in measured if awaited is not None]
+
+
+def _is_restored(state: State, stack: str, *, is_update: bool) -> bool:
+    """Return whether a stack's last deploy was rolled back, so that its services do not wait for migrations.
+
+    Their own migration has completed long ago. The one that they would wait for is the deploy's, which may have failed.
+    `is_update`: whether a new revision asks. Only those of the rollback itself are restored ones.
+    """
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
+    newest = max(rows, key=lambda row: row.number, default=None)
+    if newest is None or newest.rollback_changes is None:
+        return False
+    return not (is_update and newest.status.is_final)
 
 
 def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:

@@ -13,7 +13,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
-from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.cluster_image import image_id
 from consensus.model.job import JobSpec
 from consensus.model.namespace import short
@@ -25,8 +25,6 @@ from consensus.store.tables import list_labelled
 _PINS = ("image_digest", "image_architectures")
 """They follow the tag, whose new images are no drift."""
 _OF_THE_CLUSTER = ("name", "namespace", "anonymous_volumes", "data_directories")
-_HOOK_LABEL = "hivemind.hook"
-"""The objects of a chart's hooks come and go."""
 
 
 class Drift(Struct, frozen=True, kw_only=True):
@@ -54,7 +52,7 @@ def take_fingerprints(state: State, stack: str) -> Fingerprints:
     """Return the fingerprints of the stack's members, and of the config files that they mount."""
     found: Fingerprints = {}
     for kind, spec in list_members(state, stack):
-        if _HOOK_LABEL in spec.labels:
+        if HOOK_LABEL in spec.labels:
             continue
         fields = _list_fields(state, spec)
         found[f"{kind}/{short(spec.name)}"] = {name: _hash(fields[name]) for name in sorted(fields)}

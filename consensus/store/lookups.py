@@ -259,6 +259,11 @@ GIT_STACKS: Lookup[str] = _declare(
     "pipelines", "stack", lambda _, row: () if row.spec.stack_config is None else (row.namespace,)
 )
 """The pipelines that deploy a stack, by its name."""
+DEPLOYS_BY_STACK: Lookup[str] = _declare("stack_deploys", "stack", lambda _, row: (row.stack,))
+OPEN_DEPLOYS: Lookup[str] = _declare(
+    "stack_deploys", "open stack", lambda _, row: () if row.status.is_final else (row.stack,)
+)
+"""The deploy that has not ended, by its stack."""
 PIPELINES_BY_HOOK: Lookup[str] = _declare("pipelines", "hook", lambda _, row: filter(None, (row.hook,)))
 PIPELINES_BY_SECRET: Lookup[str] = _declare(
     "pipelines", "secret", lambda _, row: ((row.secret_namespace, short(name)) for name in row.spec.secrets.values())

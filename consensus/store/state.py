@@ -60,6 +60,7 @@ from consensus.model.security_policy import SecurityPolicy
 from consensus.model.service import Service
 from consensus.model.setting import Setting
 from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Task
 from consensus.model.tenant import Tenant, Use
 from consensus.model.update_snapshot import UpdateSnapshots
@@ -214,6 +215,7 @@ class State(Struct, frozen=True, kw_only=True):
     catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
     image_rollbacks: Annotated[Map[str, RolledBackImages], Table(key="app", level=6)] = Map()
     responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
+    stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -50,6 +50,7 @@ class ApiServer:
             deps = replace(deps, public_key_pin=certificates.public_key_pin)
         # Before the node takes part in gossip, which must not wait for it.
         self._app = create_app(replace(deps, contain=contain))
+        self.services = self._app.dispatcher.services
         self._certificates = certificates
         self._door = door
         self._proxied = proxied

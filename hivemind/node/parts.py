@@ -15,6 +15,7 @@ from functools import partial
 from consensus import clock
 from consensus.model.setting import section_of
 from consensus.model.tls_settings import TlsSettings
+from hivemind.api_server.deploy_driver import DeployDriver
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
@@ -170,6 +171,9 @@ class Parts:
             self.pipelines.stacks.api_connections,
             AddressChanges(core.fsm),
         )
+        self._deploy_driver = DeployDriver(
+            self.api.services, core.leader_proposer, LeaderRaft(core.raft), LastLines(self.containers.gateway)
+        )
         self.upgrader = Upgrader(
             core.fsm,
             core.raft,
@@ -191,6 +195,7 @@ class Parts:
             *self.installation.list_parts(),
             *self.network.list_parts(),
             Part("orchestrator", self.orchestrator.run),
+            Part("stack-deploys", self._deploy_driver.run),
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("image-updates", self._image_watcher.run),
             Part("owners", self._owner_watcher.run),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import trio
 from msgspec.structs import replace
 
@@ -32,15 +34,7 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
     if not failing and (ended := find_failed_dependency(state, app.name, deployment.new_revision)):
         failing = [ended]
     failing.sort(key=lambda task: (not task.failing, task.slot, task.id))
-    lines: dict[str, list[str]] = {}
-
-    async def read(task: Task) -> None:
-        lines[task.id] = shortened(list(await last_lines(task, LINES)))
-
-    with trio.move_on_after(READ_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            for task in failing[:REPLICAS]:
-                nursery.start_soon(read, task)
+    lines = await read_last_lines(failing[:REPLICAS], last_lines)
     replicas = [
         FailedReplica(
             container_id=task.id,
@@ -51,6 +45,20 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
         for task in failing[:REPLICAS]
     ]
     return replace(command, failed_replicas=tuple(replicas))
+
+
+async def read_last_lines(tasks: Iterable[Task], last_lines: LastLines) -> dict[str, list[str]]:
+    """Return the last log lines by task id, without those that their node does not send in time."""
+    lines: dict[str, list[str]] = {}
+
+    async def read(task: Task) -> None:
+        lines[task.id] = shortened(list(await last_lines(task, LINES)))
+
+    with trio.move_on_after(READ_TIMEOUT_S):
+        async with trio.open_nursery() as nursery:
+            for task in tasks:
+                nursery.start_soon(read, task)
+    return lines
 
 
 async def add_output_of_run(command: RaiseAlert, state: State, last_lines: LastLines) -> RaiseAlert:

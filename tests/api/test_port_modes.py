@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from api.formats.apply.changes import find_coming_spec
 from consensus import commands
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.log.features import compute_level
 from consensus.model.app_spec import Port
 from tests.api.test_kubernetes_fields import notes

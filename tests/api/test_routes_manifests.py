@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.formats.apply.changes import find_coming_spec
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.namespace import name_from
 from tests.api.test_routes_stacks import put
 

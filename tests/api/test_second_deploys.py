@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api.deps import ImageUnresolved
-from api.formats.apply.changes import find_coming_spec
+from consensus.apply.stack_rollouts import find_coming_spec
 from tests.api.test_routes_stacks import of, put
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")

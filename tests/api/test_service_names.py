@@ -6,9 +6,9 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.formats.apply.changes import find_coming_spec
 from api.formats.apply.free_ports import FREE_PORTS
 from consensus import commands
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
 from runtime.tasks.container_spec import Replica, container_spec

@@ -317,8 +317,8 @@ def _write_service(state: State, author: Author, command: commands.CreateService
             authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
 
 
-def _note_checkpoint(state: State, author: Author, command: commands.SetStackCheckpoint) -> None:
-    """Allow it: its specs reach nodes only by the commands of a return, which are checked for whoever asks for that."""
+def _allow_record(state: State, author: Author, command: commands.AnyCommand) -> None:
+    """Allow a record of a deploy: its specs reach nodes only by later commands, which are checked in turn."""
 
 
 CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
@@ -347,6 +347,7 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.TriggerBackup: _trigger_backup,
     commands.CreateService: _write_service,
     commands.UpdateService: _write_service,
-    commands.SetStackCheckpoint: _note_checkpoint,
+    commands.SetStackCheckpoint: _allow_record,
+    commands.BeginStackDeploy: _allow_record,
 }
 """The commands that bring specs to nodes. A test fails if a command with such a spec is missing."""

@@ -19,6 +19,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.delegates import has_power
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stack_drift import list_members
 from consensus.rights.access import Access, Need
 from consensus.store import lookups
@@ -101,16 +102,16 @@ def _authorise_workloads(state: State, author: Author, row: Versioned, field: st
 
 
 def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> Iterator[WorkloadSpec]:
-    """Yield the specs that may use a row now, after the running deployment, or after a rollback."""
+    """Yield the specs that may use a row now, after the running deploy, or after a rollback."""
     for owner, revision in state.find(lookups.SPECS_BY_DATA, (table, key)):
         app = state.apps.get(owner)
         # Once an app has given up its power, its history does not lock its data.
         if app is not None and (app.rollout or has_power(state, app.spec)):
             yield state.specs[owner, revision]
-    if (checkpoint := state.last_deploys.get(namespace)) is not None:
-        replaced = checkpoint.before
-        yield from filter(None, replaced.apps.values())
-        yield from filter(None, replaced.jobs.values())
+    checkpoint, deploy = state.last_deploys.get(namespace), find_open_deploy(state, namespace)
+    for objects in (*([checkpoint.before] if checkpoint else []), *([deploy.objects] if deploy else [])):
+        yield from filter(None, objects.apps.values())
+        yield from filter(None, objects.jobs.values())
 
 
 def _authorise_cluster_readers(state: State, author: Author, row: Versioned, field: str) -> None:

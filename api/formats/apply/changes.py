@@ -16,18 +16,16 @@ from api.formats.apply.volume_policies import describe_policy, list_policy_chang
 from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
 from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
-from consensus.apply.rollout import target_spec
+from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
 from consensus.log.features import ENDING_APPS
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.config_file import ConfigFile
-from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
-from consensus.model.strategy import ABTesting
 from consensus.model.versions import version_id, written
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
@@ -42,7 +40,7 @@ from consensus.store.tables import list_labelled
 
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
 W = TypeVar("W", bound=WorkloadSpec)
-Verb = Literal["create", "update", "start", "stop", "run", "delete", "none"]
+Verb = Literal["create", "update", "start", "stop", "restart", "run", "delete", "none"]
 
 
 class Planned(Struct, frozen=True):
@@ -139,6 +137,9 @@ def plan_changes(
             yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
         planned = _plan_app(state, app, wanted, is_renewed=_uses(spec, renewed))
+        if planned.verb == "none" and name in wanted.restarts:
+            restart = _make_operation("POST", "/restart", namespace, {"name": name})
+            planned = replace(planned, verb="restart", operation=restart)
         if name in moving and planned.spec is not None:
             planned = replace(planned, release=_plan_release(state, app, moving[name]))
         # A further deployment decides by itself whether the failure is over.
@@ -179,7 +180,7 @@ def name_old_versions(state: State, spec: W) -> W:
 def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
     """Plan the change of an app that exists. `is_renewed`: whether one of its secrets or configs gets a new version."""
     name, namespace = short(app.name), app.spec.namespace
-    spec, deployment, coming = wanted.apps[name], _find_running_deployment(state, app), find_coming_spec(state, app)
+    spec, deployment, coming = wanted.apps[name], find_running_deployment(state, app), find_coming_spec(state, app)
     # The number of replicas of a global app follows from the nodes.
     is_unsized = name in wanted.unsized or (spec.is_global and coming.is_global)
     resumes = wanted.starts and is_stopped(state, app) and (is_unsized or spec.replicas > 0)
@@ -218,21 +219,6 @@ def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
             row = getattr(state, table).get(mount.name)
             if row is not None and mount.on_change != "none" and not mount.version and 0 < mount.pinned < row.version:
                 yield mount
-
-
-def _find_running_deployment(state: State, app: App) -> Deployment | None:
-    """Return the deployment that is changing the app, without those that only try variants or return to the present
-    spec."""
-    deployment = state.find_deployment(app)
-    if deployment is None or isinstance(deployment.strategy, ABTesting):
-        return None
-    return None if deployment.status is DeploymentStatus.ROLLING_BACK else deployment
-
-
-def find_coming_spec(state: State, app: App) -> AppSpec:
-    """Return the spec to which the running deployment leads, or else the present one."""
-    deployment = _find_running_deployment(state, app)
-    return app.spec if deployment is None else target_spec(app, deployment)
 
 
 def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:

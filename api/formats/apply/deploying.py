@@ -4,26 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 
 import trio
-from msgspec import Struct
 from msgspec.structs import replace
 
-from api.dispatch.batch import Operation, rehearse, run_atomically
+from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
-from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
 from api.formats.apply.ciphertext import note_ciphertext
 from api.formats.apply.digests import plan_with_digests
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
+from api.formats.apply.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.previews import adapt_to_preview
 from api.formats.apply.secret_rows import find_secret
-from api.formats.apply.stages import Stage, hold_back
+from api.formats.apply.stages import Plan
+from api.formats.apply.submission import UNRECORDED, Submission, must_queue, submit
 from api.formats.apply.substitutions import Variables, conceal
 from api.formats.apply.takeovers import note_takeovers
 from api.formats.apply.unresolved import find_unresolved, refuse_unresolved
@@ -37,9 +36,7 @@ from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_sett
 from api.specs.port_warnings import warn_of_host_mode
 from api.specs.secret_values import has_value
 from api.specs.stored_inputs import rely_on
-from api.views.differences import FieldChange
 from api.views.guard_warnings import warn_of_placement
-from consensus.commands import SetStackCheckpoint
 from consensus.log.features import (
     ANONYMOUS_VOLUMES,
     DATABASES,
@@ -67,36 +64,6 @@ _READ_FILES = Need(Access.VIEW, "config-files:read")
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
 
 
-class DeployedObject(Struct, frozen=True, kw_only=True):
-    """An object, and what the deploy does with it: create, update, start, run, delete or none.
-
-    Attributes:
-        deployment_id: the deployment that carries out the update of an app; also one that runs already.
-        fields: in the answer to a dry run, what an update changes, compared with what runs.
-    """
-
-    kind: str
-    name: str
-    change: str
-    deployment_id: str | None = None
-    fields: list[FieldChange] = []
-
-
-class Deployed(Struct, frozen=True):
-    """The result of a deploy.
-
-    Attributes:
-        warnings: what the objects do otherwise than their author may expect.
-        deferred: the changes that wait for the last stage.
-        checkpoint: the id of the checkpoint from which this deploy can be taken back.
-    """
-
-    objects: list[DeployedObject]
-    warnings: list[str]
-    deferred: list[DeployedObject] = []
-    checkpoint: str | None = None
-
-
 async def deploy(
     call: Call,
     namespace: str,
@@ -107,13 +74,13 @@ async def deploy(
     prune: bool = False,
     dry_run: bool = False,
     follows_hooks: bool = False,
-    stage: Stage | None = None,
+    submission: Submission = UNRECORDED,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
     """Create, update and delete objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
 
     `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
-    hooks, which a dry run leaves out, may first create what the objects need. `stage`: see `stages`.
+    hooks, which a dry run leaves out, may first create what the objects need. `submission`: how a stack is deployed.
     `secret_variables`: those of the namespace's stack, whose values no spec may hold.
 
     Raises:
@@ -123,6 +90,8 @@ async def deploy(
         raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan tells which apps there are, and whether their variables have the given values.
     call.identity.authorise_in(SEE_ENV, namespace)
+    stage = submission.stage
+    submission.check(call.state)
     wanted = adapt_to_preview(call.state, namespace, wanted)
     if wanted.unnumbered_ports:
         wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
@@ -139,14 +108,14 @@ async def deploy(
         *note_volume_differences(call.state, namespace, wanted),
         *note_policies(call.state, namespace, wanted, dry_run=dry_run),
     )
-    # A dry run with a stage is the first step of a deploy.
-    suggests = dry_run and stage is None and call.state.feature_level >= DATABASES
+    # A dry run with stages is the first step of a deploy.
+    suggests = dry_run and submission.mode == "immediate" and call.state.feature_level >= DATABASES
     suggestions = wanted.suggestions if suggests else ()
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes, *suggestions))
     wanted = replace(wanted, jobs={name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()})
     if stage == "last":
         # What the first stage has begun must not begin again.
-        wanted = replace(wanted, starts=False, repeated=frozenset())
+        wanted = replace(wanted, starts=False, restarts=frozenset(), repeated=frozenset())
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
     wanted = adapt_port_modes(call.state, adapt_endpoints(call.state, wanted))
@@ -173,34 +142,16 @@ async def deploy(
 
     planned = await trio.to_thread.run_sync(complete, planned)
     is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
+    whole = Plan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted)))
     if dry_run:
-        await _rehearse(call, planned, more, applied=not follows_hooks)
+        await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
         done = Deployed(objects, [])
     elif is_of_stack and state.feature_level >= WHOLE_DEPLOYS:
-        first = (
-            await trio.to_thread.run_sync(hold_back, state, namespace, wanted, planned) if stage == "first" else None
-        )
-        now = planned
-        if first is not None:
-            await _rehearse(call, planned)
-            early = await trio.to_thread.run_sync(lambda wanted: complete(plan(wanted)), first.wanted)
-            try:
-                await _rehearse(call, early)
-                now = early
-            except* (Conflict, InvalidRequest, PermissionDenied):
-                # The old and the new cannot exist together, as within a quota.
-                first = None
-        mark = partial(make_checkpoint, stage=stage, first=first, is_of_run=call.identity.run is not None)
-        checkpoint = await trio.to_thread.run_sync(mark, state, namespace, now)
-        done = replace(
-            await carry_out(call, now, more, plan_checkpoint(state, namespace, checkpoint)),
-            deferred=[] if first is None else [_describe_object(each) for each in first.deferred],
-            checkpoint=None if checkpoint is None else checkpoint.id,
-        )
+        done = await submit(call, whole, submission, more)
     else:
-        done = await carry_out(call, planned, more)
+        done = await execute(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks that a file declares have a note; the other services are in the one of their stack.
     ignored = [
@@ -271,7 +222,7 @@ async def _prepare_fields(
 
 
 def _describe_plan(planned: Planned, fields: PlanFields) -> DeployedObject:
-    return replace(_describe_object(planned), fields=fields.describe(planned))
+    return replace(describe_object(planned), fields=fields.describe(planned))
 
 
 async def delete(
@@ -292,7 +243,7 @@ async def delete(
         ],
         {find_or_make_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
     )
-    return (await carry_out(call, planned, more)).objects
+    return (await execute(call, planned, more)).objects
 
 
 def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
@@ -304,48 +255,3 @@ def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection
         owners = {task.app for task in state.list_volume_users(volume) if not task.is_ended_attempt} - set(deleted)
         if users := sorted(key for key in owners if key in state.apps or key in state.jobs):
             raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")
-
-
-def _list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
-    """Return the operations in their order, each with its title."""
-    steps = [
-        *((each, each.release) for each in planned),
-        *((each, each.operation) for each in planned),
-        *((each, operation) for each in planned for operation in each.follow_ups),
-    ]
-    return [(f"{each.kind} {each.name}", operation) for each, operation in steps if operation is not None]
-
-
-async def _rehearse(
-    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation] = {}, *, applied: bool = True
-) -> None:
-    if steps := [*_list_steps(planned), *more.items()]:
-        await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
-
-
-async def carry_out(
-    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], last: SetStackCheckpoint | None = None
-) -> Deployed:
-    """Make the changes as one. The result has the warnings about the copies of volumes. Raises ApiError."""
-    steps = [*_list_steps(planned), *more.items()]
-    operations, titles = [operation for _, operation in steps], [*(title for title, _ in steps), "checkpoint"]
-    done = await run_atomically(call, operations, titles=titles, last=last) if operations or last else []
-    results = iter(done[sum(each.release is not None for each in planned) :])
-    answers = [(each, None if each.operation is None else next(results).data) for each in planned]
-    warnings = [
-        f"volume {each.name}: {warning}"
-        for each, answer in answers
-        if each.kind == "volume"
-        for warning in getattr(answer, "warnings", ())
-    ]
-    return Deployed([_describe_object(each, answer) for each, answer in answers], warnings)
-
-
-def _describe_object(planned: Planned, done: object = None) -> DeployedObject:
-    """Describe the change of one object for the client. `done`: the answer of the operation."""
-    return DeployedObject(
-        kind=planned.kind,
-        name=planned.name,
-        change=planned.verb,
-        deployment_id=planned.deployment_id or getattr(done, "deployment_id", None),
-    )

@@ -10,12 +10,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
-from api.formats.apply.changes import Planned, find_coming_spec
+from api.formats.apply.changes import Planned
 from api.formats.apply.stages import Stage
 from api.formats.apply.wanted import Owner, Wanted
 from api.specs import image_pins
 from api.specs.image_pins import W, list_followed_images, list_unresolved_images
 from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import ImageFound

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
-from api.formats.apply.changes import find_coming_spec
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
 from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app_spec import AppSpec, Port
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups

@@ -1,12 +1,12 @@
 """What a deploy leaves for its last stage, so that the old services serve until the new ones are healthy. Pure.
 
-The first stage creates and updates. The client waits, and asks for the last stage, which deletes what is no longer
-wanted, and moves domains and ports between apps.
+The first stage creates and updates. The last one deletes what is no longer wanted, and moves domains and ports between
+apps. The leader starts it for an atomic deploy, and otherwise the client.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
 from msgspec import Struct
@@ -23,6 +23,16 @@ from consensus.store.names import find_key
 from consensus.store.state import State
 
 Stage = Literal["first", "last"]
+
+
+class Plan(Struct, frozen=True):
+    """The changes that lead from `state` to `wanted`. `replan` blocks, and returns those for other wanted objects."""
+
+    state: State
+    stack: str
+    wanted: Wanted
+    changes: list[Planned]
+    replan: Callable[[Wanted], list[Planned]]
 
 
 class FirstStage(Struct, frozen=True):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
 from api.http.body import list_values_at
-from consensus.model.app_spec import RELEASE_LABEL, AppSpec, Port
+from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
@@ -22,7 +22,7 @@ from consensus.model.workload import WorkloadSpec
 
 OWNER = RELEASE_LABEL
 """Label of the objects that a release created; its value is the release's name."""
-HOOK = "hivemind.hook"
+HOOK = HOOK_LABEL
 """Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""
 Texts = dict[str, str | None]
 T = TypeVar("T")
@@ -72,6 +72,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         volume_policies: by volume, the copies that the file asks for.
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
+        restarts: the apps that get new replicas even if they are unchanged.
         pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
         pins: whether the apps name their older versions of secrets and configs, as for a return to them.
         pins_jobs: whether scheduled jobs get the deploy's digests even with `pull_policy: always`, as apps do.
@@ -91,6 +92,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     jobs: Mapping[str, JobSpec] = {}
     repeated: frozenset[str] = frozenset()
     starts: bool = False
+    restarts: frozenset[str] = frozenset()
     pulls: bool = False
     pins: bool = False
     pins_jobs: bool = False

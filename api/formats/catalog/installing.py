@@ -156,9 +156,16 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         **plan_record(call, stack, changed.add_version(Version(template.revision, new))),
         **backups.operations,
     }
-    order = StackBody(compose=project.read.compose, source=project.read.source, dry_run=body.dry_run, stage=body.stage)
+    order = StackBody(
+        compose=project.read.compose,
+        source=project.read.source,
+        dry_run=body.dry_run,
+        stage=body.stage,
+        atomic=body.atomic,
+        timeout=body.timeout,
+    )
     with _suggesting_ports(state, stack, project.wanted):
-        done = await deploy_project(call, stack, order, list(values.secret.items()), more)
+        done = await deploy_project(call, stack, order, list(values.secret.items()), more, template=template.item.id)
     # The values of a plan for a new stack are thrown away.
     known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
     routes = [route for app in project.wanted.apps.values() for route in app.routes]
@@ -180,6 +187,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         warnings=[*notes, *project.read.warnings, *done.warnings],
         deferred=done.deferred,
         checkpoint=done.checkpoint,
+        deploy=done.deploy,
     )
 
 

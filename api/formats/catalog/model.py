@@ -6,8 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.formats.apply.deploying import DeployedObject
+from api.formats.apply.execution import DeployedObject
 from api.formats.apply.stages import Stage
+from api.formats.apply.submission import Timeout
 from api.views.backup import S3Body
 from consensus.model.backup import DirectoryTarget, Retention
 from consensus.model.namespace import Name
@@ -163,7 +164,7 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         protect: whether volumes get copies, and PostgreSQL is managed; by default if three nodes can have copies.
         backups: adds a backup schedule to each volume that has none.
         revision: from the answer of a dry run. The request is refused if the template has changed since.
-        dry_run, stage: as for ``PUT /stacks/{stack_name}``.
+        dry_run, stage, atomic, timeout: as for ``PUT /stacks/{stack_name}``.
     """
 
     template: Annotated[str, Meta(max_length=255)] | None = None
@@ -177,6 +178,8 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     revision: str | None = None
     dry_run: bool = False
     stage: Stage | None = None
+    atomic: bool = False
+    timeout: Timeout | None = None
 
 
 class TemplateLogin(Struct, frozen=True):
@@ -218,6 +221,7 @@ class InstallationAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
     deferred: list[DeployedObject] = []
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 class NewerImage(Struct, frozen=True, kw_only=True):
@@ -264,13 +268,15 @@ class TemplateUpgradeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         name: of the stack.
         retry: whether to include images that were rolled back.
         revision: from the response to a dry run. The request is refused if the images have changed since.
-        dry_run: whether to return the changes without making them.
+        dry_run, atomic, timeout: as for ``PUT /stacks/{stack_name}``.
     """
 
     name: Name
     retry: bool = False
     revision: str | None = None
     dry_run: bool = False
+    atomic: bool = False
+    timeout: Timeout | None = None
 
 
 class TemplateUpgradeAnswer(Struct, frozen=True, kw_only=True):
@@ -284,3 +290,4 @@ class TemplateUpgradeAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     deferred: list[DeployedObject] = []
     checkpoint: str | None = None
+    deploy: int | None = None

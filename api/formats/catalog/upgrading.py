@@ -11,8 +11,9 @@ from msgspec.structs import asdict
 
 from api.deps import Deps, ImageUnresolved
 from api.dispatch.call import Call
-from api.formats.apply.changes import find_coming_spec, name_old_versions
+from api.formats.apply.changes import name_old_versions
 from api.formats.apply.deploying import deploy
+from api.formats.apply.submission import Submission, replanning
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
 from api.http.errors import Conflict, NotFound
@@ -21,10 +22,12 @@ from api.specs.kept_images import RunningImages, is_from_catalog
 from api.specs.side_by_side import run_for_each
 from api.views.stack import apps_by_stack
 from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import ImageFound
 from consensus.model.image_pin import map_tags, replace_digests
 from consensus.model.namespace import short
+from consensus.model.stack_deploy import DeploySource
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 
@@ -78,8 +81,12 @@ async def find_newer_images(call: Call, stack: str, *, refresh: bool) -> tuple[l
 
 async def upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswer:
     """Deploy the running specs with new digests. This needs no template, and changes no setting. Raises ApiError."""
+    call.identity.authorise_in(SEE_ENV, body.name)
+    return await replanning(call, body.name, lambda: _upgrade_once(call, body))
+
+
+async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswer:
     stack = body.name
-    call.identity.authorise_in(SEE_ENV, stack)
     if not (specs := _list_specs(call.state, stack)):
         raise NotFound(f"name: there is no stack {stack!r}")
     if not is_from_catalog(call.state, specs[0]):
@@ -110,7 +117,10 @@ async def upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswe
     apps = {spec.name: replace_digests(spec, found) for spec in written if spec.name in services}
     wanted = Wanted(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True)
     owner = Owner(STACK_LABEL, stack)
-    done = await deploy(call, stack, wanted, secret_variables=[], owner=owner, dry_run=body.dry_run)
+    submission = Submission(atomic=body.atomic, timeout_s=body.timeout or 0.0, source=DeploySource(kind="upgrade"))
+    done = await deploy(
+        call, stack, wanted, secret_variables=[], owner=owner, dry_run=body.dry_run, submission=submission
+    )
     return TemplateUpgradeAnswer(**asdict(done) | fields | {"warnings": [*warnings, *done.warnings]})
 
 

@@ -1,11 +1,13 @@
 """Compose projects as stacks: apps, volumes, secrets and configs in a namespace of their own.
 
-A stack has no row. Its apps carry the label ``hivemind.stack``, so everything that works with apps works with them.
+Only the deploys of a stack have rows. Its apps carry the label ``hivemind.stack``, so everything that works with apps
+works with them.
 
 loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
 databases.py         `database` of services, and the services that could have it
 decrypted_files.py   keeps decrypted values out of a stack's exported files
+deploy_steps.py      the later steps of an atomic deploy, which the leader executes
 deploying.py         deploys a compose project as a stack
 devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it
@@ -18,6 +20,7 @@ project.py           turns a compose project into the objects of a stack
 reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too
 redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
 progress_deadline.py  `progress_deadline` in `x-hivemind` of services
+rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
 service.py           turns a service of a compose file into an app

@@ -16,8 +16,10 @@ from api.admission.secret_references import refuse_any_reference
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.decrypted import DecryptedValues
-from api.formats.apply.deploying import DeployedObject, deploy
+from api.formats.apply.deploying import deploy
+from api.formats.apply.execution import DeployedObject
 from api.formats.apply.stages import Stage
+from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
 from api.formats.apply.substitutions import Variables
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose import traefik_static
@@ -38,6 +40,7 @@ from api.views.stack import (
 )
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
+from consensus.model.stack_deploy import DeploySource
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
@@ -57,8 +60,12 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             project has none of the stack's services, and so is probably another one.
         pull: whether to look up all tags again, so that services with a new image are updated.
         dry_run: whether to return the changes without making them.
+        atomic: whether the cluster applies the deploy in stages, and finishes it or rolls it back. The old services
+            serve until the new ones are healthy. By default, all changes are made at once, and stay.
+        timeout: how many seconds you are prepared to wait for a service. No default deadline is shorter.
+        restart: the services that get new containers even if they are unchanged.
         stage: with `first`, the deletions, and the moves of domains and ports between apps, are left for the same
-            request with `last`, which you send when the apps are healthy. By default, all changes are made at once.
+            request with `last`, which you send when the apps are healthy. Prefer `atomic`.
     """
 
     compose: dict[str, Any]
@@ -68,6 +75,9 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     pull: bool = False
     dry_run: bool = False
     stage: Stage | None = None
+    atomic: bool = False
+    timeout: Timeout | None = None
+    restart: list[str] = []
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
@@ -76,7 +86,9 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
     Attributes:
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
-        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
+        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
+        deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a
+            dry run, and if nothing had to change.
     """
 
     name: str
@@ -85,12 +97,39 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     deferred: list[DeployedObject] = []
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 async def deploy_project(
-    call: Call, name: str, body: StackBody, secret_variables: Variables, more: Mapping[str, Operation] = {}
+    call: Call,
+    name: str,
+    body: StackBody,
+    secret_variables: Variables,
+    more: Mapping[str, Operation] = {},
+    *,
+    template: str = "",
 ) -> StackAnswer:
-    """Deploy the stack `name`. The last two arguments are those of `deploy`. Raises ApiError."""
+    """Deploy the stack `name`. `secret_variables` and `more` are those of `deploy`. Raises ApiError."""
+    submission = Submission(
+        atomic=body.atomic,
+        stage=body.stage,
+        timeout_s=body.timeout or 0.0,
+        source=DeploySource(kind="template", template=template) if template else DeploySource(),
+        content=body.compose,
+    )
+    if not body.dry_run and (own := find_own_deploy(call, name, submission)) is not None:
+        return StackAnswer(name=name, message="The deploy was submitted before", **asdict(own))
+    return await replanning(call, name, lambda: _deploy_once(call, name, body, secret_variables, more, submission))
+
+
+async def _deploy_once(
+    call: Call,
+    name: str,
+    body: StackBody,
+    secret_variables: Variables,
+    more: Mapping[str, Operation],
+    submission: Submission,
+) -> StackAnswer:
     # In a thread, because hundreds of services take longer than the event loop may be held.
     objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
     if not (objects.apps or objects.refusals):
@@ -99,7 +138,10 @@ async def deploy_project(
     for service, given in body.compose.get("services", {}).items():
         refuse_any_reference(given.get("build"), f"services.{service}.build")
     objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
-    objects = replace(objects, starts=True, pulls=body.pull)
+    restarts = frozenset(service.lower() for service in body.restart)
+    if unknown := sorted(restarts - {service.lower() for service in body.compose.get("services", ())}):
+        raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
+    objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
     prune = body.prune is not False
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
@@ -118,7 +160,7 @@ async def deploy_project(
             owner=owner,
             prune=prune,
             dry_run=body.dry_run,
-            stage=body.stage,
+            submission=submission,
             more={**storage, **more},
         )
     except* Conflict as errors:
@@ -133,7 +175,8 @@ async def deploy_project(
             f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
             " ends that"
         )
-    message = "Nothing was changed" if body.dry_run else "Stack deployed successfully"
+    message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
+    message = "Nothing was changed" if body.dry_run else message
     done = replace(done, warnings=[*done.warnings, *warnings])
     return StackAnswer(name=name, message=message, **asdict(done))
 

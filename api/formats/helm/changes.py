@@ -21,8 +21,10 @@ from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import plan_deletions
 from api.formats.apply.decrypted import name_variables
-from api.formats.apply.deploying import Deployed, DeployedObject, delete, deploy
+from api.formats.apply.deploying import delete, deploy
+from api.formats.apply.execution import Deployed, DeployedObject
 from api.formats.apply.notes import Note
+from api.formats.apply.submission import CHART, replanning
 from api.formats.apply.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm.decrypted import add_derived_secrets, translate_step
@@ -296,7 +298,8 @@ class Change:
         async def install(call: Call) -> None:
             state = call.state
             more = {**self._plan_hook_deletion(finished, "hook-succeeded", wanted), **self._plan_record(progress)}
-            done = await self._deploy(call, wanted, prune=True, more=more)
+            deploy_objects = partial(self._deploy, call, wanted, prune=True, more=more, submission=CHART)
+            done = await replanning(call, self.namespace, deploy_objects)
             self.objects = done.objects
             self.warnings = list(dict.fromkeys([*self.warnings, *done.warnings, *self._warn_of_replaced(state)]))
 

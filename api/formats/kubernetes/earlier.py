@@ -12,12 +12,12 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.formats.apply.changes import find_coming_spec
 from api.formats.apply.wanted import OWNER
 from api.formats.kubernetes.ingress import translate_ingress
 from api.formats.kubernetes.objects import Budget, IngressSettings, Scaling
 from api.views.stack import LABEL
 from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.namespace import qualified, short
 from consensus.store.state import State

@@ -21,12 +21,23 @@ class AsyncManifestMethods(AsyncOperations):
         namespace: str | None = None,
         dry_run: bool | None = None,
         stage: str | None = None,
+        atomic: bool | None = None,
+        timeout: float | None = None,
     ) -> models.Manifests:
         """Create or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests describe.
 
         All objects change together, or none does. Updates of apps then proceed by their strategies.
         """
-        body = given({"objects": objects, "namespace": namespace, "dry_run": dry_run, "stage": stage})
+        body = given(
+            {
+                "objects": objects,
+                "namespace": namespace,
+                "dry_run": dry_run,
+                "stage": stage,
+                "atomic": atomic,
+                "timeout": timeout,
+            }
+        )
         return typed(await self.post("/manifests", body), models.Manifests)
 
     async def delete_manifests(

@@ -34,6 +34,7 @@ from hivemind.client._async.previews import AsyncPreviewMethods
 from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
+from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
 from hivemind.client._async.stacks import AsyncStackMethods
 from hivemind.client._async.survival import AsyncSurvivalMethods
 from hivemind.client._async.tenants import AsyncTenantMethods
@@ -44,6 +45,7 @@ from hivemind.client._async.volumes import AsyncVolumeMethods
 class AsyncNounMethods(
     AsyncAppMethods,
     AsyncStackMethods,
+    AsyncStackDeployMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,
     AsyncClusterMethods,

@@ -35,11 +35,15 @@ class AsyncStackMethods(AsyncOperations):
         pull: bool | None = None,
         dry_run: bool | None = None,
         stage: str | None = None,
+        atomic: bool | None = None,
+        timeout: float | None = None,
+        restart: Sequence[str] | None = None,
     ) -> models.Stack:
         """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
         All objects change together, or none does. Updates of apps then proceed by their strategies. Services that
-        were stopped, or have exited or failed, start again.
+        were stopped, or have exited or failed, start again. With `atomic`, the cluster finishes the deploy or rolls
+        it back.
         """
         body = given(
             {
@@ -50,6 +54,9 @@ class AsyncStackMethods(AsyncOperations):
                 "pull": pull,
                 "dry_run": dry_run,
                 "stage": stage,
+                "atomic": atomic,
+                "timeout": timeout,
+                "restart": restart,
             }
         )
         return typed(await self.put(f"/stacks/{path_part(name)}", body), models.Stack)
@@ -71,12 +78,20 @@ class AsyncStackMethods(AsyncOperations):
         return typed(await self.post(f"/stacks/{path_part(name)}/compose", body), models.Compose)
 
     async def revert_stack(
-        self, name: str, *, checkpoint: str | None = None, failed: Sequence[str] | None = None
+        self,
+        name: str,
+        *,
+        checkpoint: str | None = None,
+        failed: Sequence[str] | None = None,
+        to: int | None = None,
+        timeout: float | None = None,
     ) -> models.Stack:
-        """Return all apps, jobs and network policies that the last deploy has changed to what they were before, as
-        one change. The data in volumes stays as it is. Without `failed`, a second request undoes the first.
+        """Roll back the apps, jobs and network policies that the last deploy has changed, or return to an earlier
+        deploy.
+
+        The data in volumes stays as it is. Without `failed` and `to`, a second request undoes the first.
         """
-        body = given({"checkpoint": checkpoint, "failed": failed})
+        body = given({"checkpoint": checkpoint, "failed": failed, "to": to, "timeout": timeout})
         return typed(await self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)
 
     async def stop_stack(self, name: str) -> models.Stack:

@@ -41,6 +41,8 @@ class SyncCatalogMethods(SyncOperations):
         revision: str | None = None,
         dry_run: bool | None = None,
         stage: str | None = None,
+        atomic: bool | None = None,
+        timeout: float | None = None,
     ) -> models.Installation:
         """Install a template as a stack, or update such a stack, with its passwords and the user's changes kept."""
         body = given(
@@ -56,6 +58,8 @@ class SyncCatalogMethods(SyncOperations):
                 "revision": revision,
                 "dry_run": dry_run,
                 "stage": stage,
+                "atomic": atomic,
+                "timeout": timeout,
             }
         )
         return typed(self.post("/catalog/install", body), models.Installation)
@@ -65,10 +69,26 @@ class SyncCatalogMethods(SyncOperations):
         return typed(self.get("/catalog/installed", refresh=refresh), models.TemplateStacks)
 
     def upgrade_template_stack(
-        self, name: str, *, retry: bool | None = None, revision: str | None = None, dry_run: bool | None = None
+        self,
+        name: str,
+        *,
+        retry: bool | None = None,
+        revision: str | None = None,
+        dry_run: bool | None = None,
+        atomic: bool | None = None,
+        timeout: float | None = None,
     ) -> models.TemplateUpgrade:
         """Upgrade a stack from a template to the newest images of its tags. Its settings stay as they are."""
-        body = given({"name": name, "retry": retry, "revision": revision, "dry_run": dry_run})
+        body = given(
+            {
+                "name": name,
+                "retry": retry,
+                "revision": revision,
+                "dry_run": dry_run,
+                "atomic": atomic,
+                "timeout": timeout,
+            }
+        )
         return typed(self.post("/catalog/upgrade", body), models.TemplateUpgrade)
 
     def catalog_sources(self) -> models.CatalogSources:

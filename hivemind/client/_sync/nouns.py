@@ -34,6 +34,7 @@ from hivemind.client._sync.previews import SyncPreviewMethods
 from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
+from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
 from hivemind.client._sync.stacks import SyncStackMethods
 from hivemind.client._sync.survival import SyncSurvivalMethods
 from hivemind.client._sync.tenants import SyncTenantMethods
@@ -44,6 +45,7 @@ from hivemind.client._sync.volumes import SyncVolumeMethods
 class SyncNounMethods(
     SyncAppMethods,
     SyncStackMethods,
+    SyncStackDeployMethods,
     SyncManifestMethods,
     SyncHelmMethods,
     SyncClusterMethods,

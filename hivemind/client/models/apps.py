@@ -385,6 +385,62 @@ class Scaled(Struct, frozen=True, kw_only=True):
     message: str
 
 
+class StackDeployChange(Struct, frozen=True, kw_only=True):
+    """What a deploy does with an object: create, update, start, restart, delete or none.
+
+    Attributes:
+        deferred: whether all or part of it waits until the services are healthy.
+        fields: the names of the changed fields of an app or job.
+    """
+
+    kind: str
+    name: str
+    change: str
+    deferred: bool
+    deployment_id: str | None
+    image: str | None
+    fields: list[str]
+
+
+class StackDeploySource(Struct, frozen=True, kw_only=True):
+    """Where the version of a deploy comes from.
+
+    Attributes:
+        run_id: the run of the stack's pipeline that submitted it.
+        rollback_to: the deploy that a rollback restores; null if it undoes the one before.
+    """
+
+    kind: str
+    commit: str | None
+    run_id: str | None
+    template: str | None
+    rollback_to: int | None
+
+
+class StackDeploy(Struct, frozen=True, kw_only=True):
+    """A deploy in the history of a stack.
+
+    Attributes:
+        atomic: whether the cluster rolls it back if it fails.
+        current: whether it is the newest one that succeeded.
+        warnings: what a rollback could not undo, and the manual changes that were left alone.
+    """
+
+    number: int
+    status: str
+    message: str
+    is_final: bool
+    atomic: bool
+    current: bool
+    author: str
+    created_at: datetime
+    finished_at: datetime | None
+    superseded_by: int | None
+    source: StackDeploySource
+    changes: list[StackDeployChange]
+    warnings: list[str]
+
+
 class FailedReplica(Struct, frozen=True, kw_only=True):
     """A new replica that made the deployment fail.
 
@@ -396,6 +452,53 @@ class FailedReplica(Struct, frozen=True, kw_only=True):
     node_id: str
     message: str
     logs: str
+
+
+class StackDeployFailure(Struct, frozen=True, kw_only=True):
+    """An app or job that made a deploy or its rollback fail."""
+
+    name: str
+    message: str
+    deployment_id: str | None
+    failed_replicas: list[FailedReplica]
+
+
+class StackDeployService(Struct, frozen=True, kw_only=True):
+    """An app or job that an open deploy waits for. `ready` of its `wanted` replicas serve or have completed."""
+
+    kind: str
+    name: str
+    state: str
+    ready: int
+    wanted: int
+    message: str
+    deployment_id: str | None
+
+
+class StackDeployDetail(Struct, frozen=True, kw_only=True):
+    """A deploy with its progress.
+
+    Attributes:
+        services: as they are now; empty once the deploy has ended.
+        rollback_changes: those of its automatic rollback.
+    """
+
+    number: int
+    status: str
+    message: str
+    is_final: bool
+    atomic: bool
+    current: bool
+    author: str
+    created_at: datetime
+    finished_at: datetime | None
+    superseded_by: int | None
+    source: StackDeploySource
+    changes: list[StackDeployChange]
+    warnings: list[str]
+    services: list[StackDeployService]
+    failures: list[StackDeployFailure]
+    rollback_changes: list[StackDeployChange]
 
 
 class Deployment(Struct, frozen=True, kw_only=True):

@@ -131,6 +131,7 @@ class Installation(Struct, frozen=True, kw_only=True):
     warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 class NewerImage(Struct, frozen=True, kw_only=True):
@@ -181,6 +182,7 @@ class TemplateUpgrade(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     deferred: list[DeployedObject] = field(default_factory=list)
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 class CatalogSource(Struct, frozen=True, kw_only=True):

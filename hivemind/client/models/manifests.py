@@ -15,6 +15,7 @@ class Manifests(Struct, frozen=True, kw_only=True):
         warnings: what the objects do otherwise than on Kubernetes.
         deferred: as in the answer to the deploy of a stack.
         checkpoint: as in the answer to the deploy of a stack.
+        deploy: as in the answer to the deploy of a stack.
     """
 
     namespace: str
@@ -23,6 +24,7 @@ class Manifests(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     deferred: list[DeployedObject] = field(default_factory=list)
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 class UnwantedManifests(Struct, frozen=True, kw_only=True):

@@ -26,7 +26,7 @@ class FieldChange(Struct, frozen=True, kw_only=True):
 
 
 class DeployedObject(Struct, frozen=True, kw_only=True):
-    """An object, and what the deploy does with it: create, update, start, run, delete or none.
+    """An object, and what the deploy does with it: create, update, start, restart, run, delete or none.
 
     Attributes:
         deployment_id: the deployment that carries out the update of an app; also one that runs already.
@@ -38,6 +38,19 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
     change: str
     deployment_id: str | None = None
     fields: list[FieldChange] = field(default_factory=list)
+
+
+class StackDeploySummary(Struct, frozen=True, kw_only=True):
+    """A deploy of a stack.
+
+    Attributes:
+        number: counts the deploys of the stack, from 1.
+        message: what it waits for, or why it failed and what to do.
+    """
+
+    number: int
+    status: str
+    message: str
 
 
 class Drift(Struct, frozen=True, kw_only=True):
@@ -122,9 +135,11 @@ class Stack(Struct, frozen=True, kw_only=True):
         protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a dry
+            run, and if nothing had to change.
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
-        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to take back.
+        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
     """
 
     name: str
@@ -138,6 +153,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     message: str = ""
     protection: str = ""
     deployed_at: datetime | None = None
+    deploy: StackDeploySummary | None = None
     objects: list[DeployedObject] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
@@ -164,6 +180,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     message: str = ""
     protection: str = ""
     deployed_at: datetime | None = None
+    deploy: StackDeploySummary | None = None
     services: list[App]
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)

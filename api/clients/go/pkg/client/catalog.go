@@ -34,7 +34,7 @@ func (c *Client) TemplateStacks(ctx context.Context) (*types.TemplateStacks, err
 func (c *Client) UpgradeTemplateStack(
 	ctx context.Context, catalog *types.TemplateUpgrade,
 ) (*types.TemplateUpgrade, error) {
-	body := without(catalog, "checkpoint", "deferred", "images", "message", "objects", "warnings")
+	body := without(catalog, "checkpoint", "deferred", "deploy", "images", "message", "objects", "warnings")
 	return one[types.TemplateUpgrade](ctx, c, post, "/catalog/upgrade", body)
 }
 

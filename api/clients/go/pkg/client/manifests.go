@@ -11,7 +11,7 @@ import (
 // ApplyManifests creates or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests
 // describe.
 func (c *Client) ApplyManifests(ctx context.Context, manifest *types.Manifests) (*types.Manifests, error) {
-	body := without(manifest, "checkpoint", "deferred", "message", "warnings")
+	body := without(manifest, "checkpoint", "deferred", "deploy", "message", "warnings")
 	return one[types.Manifests](ctx, c, post, "/manifests", body)
 }
 

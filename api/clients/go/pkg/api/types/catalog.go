@@ -95,6 +95,10 @@ type TemplateInstall struct {
 	DryRun bool `json:"dry_run,omitempty"`
 	// Stage: as for PUT /stacks/{stack_name}.
 	Stage string `json:"stage,omitempty"`
+	// Atomic: as for PUT /stacks/{stack_name}.
+	Atomic bool `json:"atomic,omitempty"`
+	// Timeout: as for PUT /stacks/{stack_name}.
+	Timeout *float64 `json:"timeout,omitempty"`
 }
 
 // TemplateBackups is part of what POST /catalog/install takes. Where the backups of all volumes go. The fields are
@@ -130,6 +134,7 @@ type Installation struct {
 	Warnings   []string         `json:"warnings"`
 	Deferred   []DeployedObject `json:"deferred"`
 	Checkpoint string           `json:"checkpoint"`
+	Deploy     *int             `json:"deploy"`
 }
 
 // TemplateLogin is a variable of a service that looks like the user or the password of its first account.
@@ -176,14 +181,19 @@ type TemplateUpgrade struct {
 	Retry bool `json:"retry,omitempty"`
 	// Revision: from the response to a dry run. The request is refused if the images have changed since.
 	Revision string `json:"revision,omitempty"`
-	// DryRun: whether to return the changes without making them.
-	DryRun     bool             `json:"dry_run,omitempty"`
+	// DryRun: as for PUT /stacks/{stack_name}.
+	DryRun bool `json:"dry_run,omitempty"`
+	// Atomic: as for PUT /stacks/{stack_name}.
+	Atomic bool `json:"atomic,omitempty"`
+	// Timeout: as for PUT /stacks/{stack_name}.
+	Timeout    *float64         `json:"timeout,omitempty"`
 	Message    string           `json:"message,omitempty"`
 	Images     []NewerImage     `json:"images,omitempty"`
 	Objects    []DeployedObject `json:"objects,omitempty"`
 	Warnings   []string         `json:"warnings,omitempty"`
 	Deferred   []DeployedObject `json:"deferred,omitempty"`
 	Checkpoint string           `json:"checkpoint,omitempty"`
+	Deploy     *int             `json:"deploy,omitempty"`
 
 	rest string // of a newer server
 }

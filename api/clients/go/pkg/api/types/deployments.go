@@ -79,15 +79,6 @@ type HookRun struct {
 	Containers []string   `json:"containers"`
 }
 
-// FailedReplica is a new replica that made the deployment fail.
-type FailedReplica struct {
-	ContainerID string `json:"container_id"`
-	NodeID      string `json:"node_id"`
-	Message     string `json:"message"`
-	// Logs: its last lines; its node keeps more for a day.
-	Logs string `json:"logs"`
-}
-
 // DeploymentProgress is the progress of a deployment.
 type DeploymentProgress struct {
 	ID          string `json:"id"`

@@ -10,15 +10,21 @@ type Manifests struct {
 	Namespace string `json:"namespace,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Stage: as for the deploy of a stack. Only the runs of a stack from git have stages.
-	Stage   string `json:"stage,omitempty"`
-	Message string `json:"message,omitempty"`
+	// Stage: as for the deploy of a stack. Only the runs of a stack from git have them.
+	Stage string `json:"stage,omitempty"`
+	// Atomic: as for the deploy of a stack. Only the runs of a stack from git have them.
+	Atomic bool `json:"atomic,omitempty"`
+	// Timeout: as for the deploy of a stack. Only the runs of a stack from git have them.
+	Timeout *float64 `json:"timeout,omitempty"`
+	Message string   `json:"message,omitempty"`
 	// Warnings: what the objects do otherwise than on Kubernetes.
 	Warnings []string `json:"warnings,omitempty"`
 	// Deferred: as in the answer to the deploy of a stack.
 	Deferred []DeployedObject `json:"deferred,omitempty"`
 	// Checkpoint: as in the answer to the deploy of a stack.
 	Checkpoint string `json:"checkpoint,omitempty"`
+	// Deploy: as in the answer to the deploy of a stack.
+	Deploy *int `json:"deploy,omitempty"`
 
 	rest string // of a newer server
 }

@@ -28,6 +28,9 @@ type Stack struct {
 	Protection string `json:"protection,omitempty"`
 	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
+	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
+	// run, and if nothing had to change.
+	Deploy *StackDeploySummary `json:"deploy,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
@@ -40,14 +43,21 @@ type Stack struct {
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
 	// Stage: with first, the deletions, and the moves of domains and ports between apps, are left for the same request
-	// with last, which you send when the apps are healthy. By default, all changes are made at once.
-	Stage   string           `json:"stage,omitempty"`
+	// with last, which you send when the apps are healthy. Prefer Atomic.
+	Stage string `json:"stage,omitempty"`
+	// Atomic: whether the cluster applies the deploy in stages, and finishes it or rolls it back. The old services
+	// serve until the new ones are healthy. By default, all changes are made at once, and stay.
+	Atomic bool `json:"atomic,omitempty"`
+	// Timeout: how many seconds you are prepared to wait for a service. No default deadline is shorter.
+	Timeout *float64 `json:"timeout,omitempty"`
+	// Restart: the services that get new containers even if they are unchanged.
+	Restart []string         `json:"restart,omitempty"`
 	Objects []DeployedObject `json:"objects,omitempty"`
 	// Warnings: what the stack does otherwise than its author may expect.
 	Warnings []string `json:"warnings,omitempty"`
 	// Deferred: the changes that the first stage has left for the last.
 	Deferred []DeployedObject `json:"deferred,omitempty"`
-	// Checkpoint: names this deploy for POST /stacks/NAME/revert; null if there is nothing to take back.
+	// Checkpoint: names this deploy for POST /stacks/NAME/revert; null if there is nothing to roll back.
 	Checkpoint string `json:"checkpoint,omitempty"`
 
 	rest string // of a newer server
@@ -129,20 +139,30 @@ type StackRun struct {
 	RunID   string `json:"run_id"`
 }
 
+// StackDeploySummary is a deploy of a stack.
+type StackDeploySummary struct {
+	// Number: counts the deploys of the stack, from 1.
+	Number int    `json:"number"`
+	Status string `json:"status"`
+	// Message: what it waits for, or why it failed and what to do.
+	Message string `json:"message"`
+}
+
 // StackDetail is a stack with its apps, by name.
 type StackDetail struct {
-	Name          string       `json:"name"`
-	Apps          int          `json:"apps"`
-	RunningApps   int          `json:"running_apps"`
-	Status        string       `json:"status"`
-	UpdatedAt     time.Time    `json:"updated_at"`
-	FailedUpdates []string     `json:"failed_updates"`
-	Source        *StackSource `json:"source"`
-	Urls          []string     `json:"urls"`
-	Message       string       `json:"message"`
-	Protection    string       `json:"protection"`
-	DeployedAt    *time.Time   `json:"deployed_at"`
-	Services      []App        `json:"services"`
+	Name          string              `json:"name"`
+	Apps          int                 `json:"apps"`
+	RunningApps   int                 `json:"running_apps"`
+	Status        string              `json:"status"`
+	UpdatedAt     time.Time           `json:"updated_at"`
+	FailedUpdates []string            `json:"failed_updates"`
+	Source        *StackSource        `json:"source"`
+	Urls          []string            `json:"urls"`
+	Message       string              `json:"message"`
+	Protection    string              `json:"protection"`
+	DeployedAt    *time.Time          `json:"deployed_at"`
+	Deploy        *StackDeploySummary `json:"deploy"`
+	Services      []App               `json:"services"`
 	// CanRevert: whether its last deploy can be taken back.
 	CanRevert bool `json:"can_revert"`
 	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.
@@ -200,7 +220,7 @@ type DecryptedValue struct {
 	KeepInFile bool `json:"keep_in_file,omitempty"`
 }
 
-// DeployedObject is an object, and what the deploy does with it: create, update, start, run, delete or none.
+// DeployedObject is an object, and what the deploy does with it: create, update, start, restart, run, delete or none.
 type DeployedObject struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
@@ -227,4 +247,17 @@ type Compose struct {
 	// Source: the files without those of secrets.
 	Source   ComposeFiles `json:"source"`
 	Warnings []string     `json:"warnings"`
+}
+
+// StackRevert is the body of POST /stacks/{stack_name}/revert. What to roll back. The body may be left out.
+type StackRevert struct {
+	// Checkpoint: from the answer of the deploy. The request is refused if another deploy has followed.
+	Checkpoint string `json:"checkpoint,omitempty"`
+	// Failed: the apps and jobs that have failed. Nothing is done unless the deploy has changed one of them that worked
+	// before. An empty list stands for a failure of the deploy itself.
+	Failed []string `json:"failed,omitempty"`
+	// To: the number of a retained deploy. Its version is deployed again, atomically.
+	To *int `json:"to,omitempty"`
+	// Timeout: with To, as for a deploy.
+	Timeout *float64 `json:"timeout,omitempty"`
 }

@@ -1,0 +1,69 @@
+"""The permissions with which the leader executes the later steps of a stack deploy."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.auth.identity import Identity, InputLimit, RunScope
+from api.http.errors import PermissionDenied
+from consensus.model.access import ANY
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.user import Role
+from consensus.queries import owners
+from consensus.rights import grants
+from consensus.rights.reach import EVERYWHERE, Reach
+from consensus.store.state import State
+
+
+def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
+    """Return the author with their present permissions, but no more than the request had. Raises PermissionDenied."""
+    person, rights = row.author.person, row.author.rights
+    if owners.explain_absence(state, person, now_s):
+        raise PermissionDenied(
+            f"the account or the API key with which {row.author.username} deployed is no longer valid"
+        )
+    user, keys = state.users[person.user_id], owners.trace_keys(state, person)
+    reach = EVERYWHERE if rights == "cluster" else Reach(frozenset({row.stack}))
+    pipeline = state.pipelines.get(row.source.pipeline)
+    has_power = rights == "nodes" and (pipeline is None or owners.may_use_power(state, pipeline, now_s))
+    return Identity(
+        user_id=user.id,
+        username=user.username,
+        role=keys[0].role if keys else user.role,
+        grants=owners.list_grants(state, person),
+        credentials_version=user.credentials_version,
+        keys=keys,
+        login=f"deploy:{row.number}",
+        run=_find_scope(row, has_power=has_power),
+        input_limits=() if rights == "nodes" else (InputLimit(reach, row.author.username, "hivemind stack deploy"),),
+    )
+
+
+def identify_recovery(state: State, row: StackDeploy) -> Identity:
+    """Return the permissions that the deploy was submitted with, whatever has become of its author.
+
+    A rollback only restores what ran before. If it needed the author, an expired API key would leave a stack broken.
+    """
+    rights = row.author.rights
+    role = Role.ADMIN if rights == "nodes" else Role.OPERATOR
+    grant = grants.of_roles(state, [role])
+    if rights == "namespaces":
+        # Network policies have no namespace. The checkpoint has only those that a deploy was allowed to change.
+        policies = grants.Allowed(ANY, "network-policies", EVERYWHERE)
+        grant = replace(grants.of_namespaces(role, [row.stack]), permissions=(policies,))
+    return Identity(
+        user_id=row.author.person.user_id,
+        username=row.author.username,
+        role=role,
+        grants=(grant,),
+        credentials_version=0,
+        login=f"deploy:{row.number}",
+        run=_find_scope(row, has_power=rights == "nodes"),
+    )
+
+
+def _find_scope(row: StackDeploy, *, has_power: bool) -> RunScope | None:
+    """Return the limits of the run that submitted the deploy. It has no id, because the deploy outlasts the run."""
+    if not row.source.run_id:
+        return None
+    return RunScope(id="", attempt=0, pipeline=row.source.pipeline, namespace=row.stack, node_power=has_power)

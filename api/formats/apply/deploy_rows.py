@@ -1,0 +1,90 @@
+"""Turns plans into the rows that record a stack's deploys. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.admission.host_access.programs import Author
+from api.formats.apply.changes import Planned
+from api.formats.apply.stages import Plan
+from consensus.apply.naming import as_written
+from consensus.commands import BeginStackDeploy
+from consensus.model.namespace import short
+from consensus.model.ownership import Person
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import DeployAuthor, DeploySource, ObjectChange, StackDeploy
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.store.state import State
+
+MEMBER_KINDS = {"app": "apps", "job": "jobs", "network-policy": "policies"}
+"""The kinds of objects that a rollback restores, with their fields in `Wanted` and `ReplacedObjects`."""
+_IMAGE_FIELDS = ("image_digest", "image_architectures")
+
+
+def make_row(
+    plan: Plan, author: Author, source: DeploySource, *, deferred: Sequence[Planned] = (), **fields: Any
+) -> StackDeploy:
+    """Return the next deploy of the stack. `fields` are further ones of the row."""
+    identity, newest = author.identity, find_newest_deploy(plan.state, plan.stack)
+    run = None if identity.run is None else plan.state.pipeline_runs.get(identity.run.id)
+    if run is not None:
+        commit = "" if run.commit is None else run.commit.hash
+        source = DeploySource(kind="git", commit=commit, pipeline=run.pipeline, run_id=run.id)
+    person = Person(user_id=identity.user_id, key_id=identity.key_id or "")
+    return StackDeploy(
+        stack=plan.stack,
+        number=1 if newest is None else newest.number + 1,
+        author=DeployAuthor(person=person, username=identity.username, rights=author.rights),
+        source=source,
+        changes=describe_changes(plan.state, plan.changes, deferred),
+        unsized=tuple(sorted(plan.wanted.unsized)),
+        **fields,
+    )
+
+
+def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) -> BeginStackDeploy:
+    """Return the command that stores `row`. `pending`: the changes that its batch leaves for later."""
+    objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
+    for each in pending:
+        field = MEMBER_KINDS[each.kind]
+        objects[field][each.name] = getattr(plan.wanted, field).get(each.name)
+    newest = find_newest_deploy(plan.state, plan.stack)
+    return BeginStackDeploy(
+        row=row,
+        pending=ReplacedObjects(apps=objects["apps"], jobs=objects["jobs"], policies=objects["policies"]),
+        previous_version=0 if newest is None else newest.version,
+    )
+
+
+def describe_changes(
+    state: State, planned: Sequence[Planned], deferred: Sequence[Planned] = ()
+) -> tuple[ObjectChange, ...]:
+    """Return one change for each object. Of unchanged objects only apps and jobs, whose health the deploy observes."""
+    later, found = {(each.kind, each.name) for each in deferred}, dict[tuple[str, str], ObjectChange]()
+    for each in planned:
+        # A job may be deleted and created again, or be updated and then run.
+        if each.verb == "run" or (each.verb == "none" and each.kind not in ("app", "job")):
+            continue
+        found[each.kind, each.name] = ObjectChange(
+            kind=each.kind,
+            name=short(each.name),
+            change=each.verb,
+            is_deferred=(each.kind, each.name) in later,
+            image="" if each.spec is None else each.spec.image,
+            fields=_list_changed_fields(state, each),
+        )
+    return tuple(found.values())
+
+
+def _list_changed_fields(state: State, planned: Planned) -> tuple[str, ...]:
+    if not (isinstance(planned.before, WorkloadSpec) and isinstance(planned.after, WorkloadSpec)):
+        return ()
+    before, after = as_written(state, planned.before), planned.after
+    if not after.image_digest:
+        before = replace(before, image_digest="", image_architectures=after.image_architectures)
+    names = (name for name in after.__struct_fields__ if getattr(before, name) != getattr(after, name))
+    return tuple(dict.fromkeys("image" if name in _IMAGE_FIELDS else name for name in names))

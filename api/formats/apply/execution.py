@@ -1,0 +1,93 @@
+"""Commits or rehearses the operations of a plan as one change."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+
+from api.dispatch.batch import Operation, rehearse, run_atomically
+from api.dispatch.call import Call
+from api.formats.apply.changes import Planned
+from api.views.differences import FieldChange
+from consensus.commands import AnyCommand
+
+
+class DeployedObject(Struct, frozen=True, kw_only=True):
+    """An object, and what the deploy does with it: create, update, start, restart, run, delete or none.
+
+    Attributes:
+        deployment_id: the deployment that carries out the update of an app; also one that runs already.
+        fields: in the answer to a dry run, what an update changes, compared with what runs.
+    """
+
+    kind: str
+    name: str
+    change: str
+    deployment_id: str | None = None
+    fields: list[FieldChange] = []
+
+
+class Deployed(Struct, frozen=True):
+    """The result of a deploy.
+
+    Attributes:
+        warnings: what the objects do otherwise than their author may expect.
+        deferred: the changes that wait for the last stage.
+        checkpoint: the id of the checkpoint to which this deploy can be rolled back.
+        deploy: its number among the stack's deploys.
+    """
+
+    objects: list[DeployedObject]
+    warnings: list[str]
+    deferred: list[DeployedObject] = []
+    checkpoint: str | None = None
+    deploy: int | None = None
+
+
+def _list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
+    """Return the operations in their order, each with its title."""
+    steps = [
+        *((each, each.release) for each in planned),
+        *((each, each.operation) for each in planned),
+        *((each, operation) for each in planned for operation in each.follow_ups),
+    ]
+    return [(f"{each.kind} {each.name}", operation) for each, operation in steps if operation is not None]
+
+
+async def rehearse_plan(
+    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation] = {}, *, applied: bool = True
+) -> None:
+    if steps := [*_list_steps(planned), *more.items()]:
+        await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
+
+
+async def execute(
+    call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
+) -> Deployed:
+    """Commit the changes and `records` together. The result has the warnings about volumes. Raises ApiError."""
+    steps = [*_list_steps(planned), *more.items()]
+    operations, titles = (
+        [operation for _, operation in steps],
+        [*(title for title, _ in steps), *(["deploy"] * len(records))],
+    )
+    done = await run_atomically(call, operations, titles=titles, last=records) if operations or records else []
+    results = iter(done[sum(each.release is not None for each in planned) :])
+    answers = [(each, None if each.operation is None else next(results).data) for each in planned]
+    warnings = [
+        f"volume {each.name}: {warning}"
+        for each, answer in answers
+        if each.kind == "volume"
+        for warning in getattr(answer, "warnings", ())
+    ]
+    return Deployed([describe_object(each, answer) for each, answer in answers], warnings)
+
+
+def describe_object(planned: Planned, done: object = None) -> DeployedObject:
+    """Describe the change of one object for the client. `done`: the answer of the operation."""
+    return DeployedObject(
+        kind=planned.kind,
+        name=planned.name,
+        change=planned.verb,
+        deployment_id=planned.deployment_id or getattr(done, "deployment_id", None),
+    )

@@ -1,0 +1,94 @@
+"""Plans the changes that bring recorded objects of a stack back. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from api.formats.apply.changes import Planned, name_old_versions, plan_changes, plan_deletions
+from api.formats.apply.stages import Plan
+from api.formats.apply.wanted import Wanted
+from consensus.apply.naming import as_written
+from consensus.model.app import App
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.queries.stack_deploys import find_row, list_replicas, was_one_shot
+from consensus.store.state import State
+
+T = TypeVar("T")
+
+
+def plan_objects(state: State, stack: str, objects: ReplacedObjects, **options: Any) -> Plan:
+    """Plan the changes that lead to `objects`, in which None means deleted. `options` are fields of `Wanted`."""
+    tables = objects.apps, objects.jobs, objects.policies
+    wanted = _want(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
+    unwanted = _want(*({name: None for name in rows if rows[name] is None} for rows in tables))
+    autoscaled = {name for name, spec in wanted.apps.items() if spec.autoscale is not None}
+    wanted = replace(wanted, **options | {"unsized": frozenset({*autoscaled, *options.get("unsized", ())})})
+
+    def replan(wanted: Wanted) -> list[Planned]:
+        deletions = (
+            each for each in plan_deletions(state, stack, unwanted) if (each.kind, each.name) not in wanted.spared
+        )
+        return [*deletions, *(each.complete_body(lambda spec: spec) for each in plan_changes(state, stack, wanted))]
+
+    return Plan(state, stack, wanted, replan(wanted), replan)
+
+
+def plan_rollback(
+    state: State, stack: str, replaced: ReplacedObjects, *, is_requested: bool, unsized: Collection[str] = ()
+) -> tuple[Plan, list[str]]:
+    """Return the changes that bring `replaced` back, and warnings about what they cannot undo.
+
+    `is_requested`: whether a person wants it. Otherwise, an app does not return to a version that was down, and the old
+    version of a one-shot does not run again. `unsized`: the apps that keep their number of replicas.
+    """
+    apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
+    for name, old in replaced.apps.items():
+        app = find_row(state, "apps", stack, name)
+        if app is None:
+            if old is not None and (old.anonymous_volumes or old.image_volumes):
+                warnings.append(f"{name} is made again, so any anonymous volumes begin empty; the old ones are kept")
+        elif _has_completed(state, app):
+            # The old version of a migration would run again, on a schema that it does not know.
+            if old != as_written(state, app.spec, pins=True):
+                warnings.append(f"{name} has completed: what it has done, such as a migration, is not rolled back")
+            if old is not None:
+                del apps[name]
+        elif not is_requested and old is not None and was_one_shot(state, app):
+            del apps[name]
+        elif not is_requested and name in replaced.down:
+            warnings.append(f"{name} keeps its new version, because the previous one was down")
+            del apps[name]
+        elif old is not None and old.pinned_image != app.spec.pinned_image and app.spec.written_volumes:
+            volumes = ", ".join(sorted(each if each[0] == "/" else short(each) for each in app.spec.written_volumes))
+            warnings.append(f"{name} returns to its earlier image, and finds {volumes} as the newer one has left it")
+    for name, earlier in replaced.jobs.items():
+        job = find_row(state, "jobs", stack, name)
+        if not all(spec.schedule for spec in (earlier, job and job.spec) if spec is not None):
+            warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
+            del jobs[name]
+    apps = {name: spec and name_old_versions(state, spec) for name, spec in apps.items()}
+    return plan_objects(state, stack, replace(replaced, apps=apps, jobs=jobs), pins=True, unsized=unsized), warnings
+
+
+def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedObjects:
+    """Return `objects` without the apps and jobs that have these names."""
+
+    def omit(rows: Mapping[str, T]) -> dict[str, T]:
+        return {name: row for name, row in rows.items() if name not in names}
+
+    return replace(objects, apps=omit(objects.apps), jobs=omit(objects.jobs))
+
+
+def _has_completed(state: State, app: App) -> bool:
+    replicas = list_replicas(state, app)
+    return bool(replicas) and all(task.has_completed and task.revision == app.revision for task in replicas)
+
+
+def _want(apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[str, Any]) -> Wanted:
+    return Wanted(
+        apps=apps, jobs=jobs, policies=policies, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=()
+    )

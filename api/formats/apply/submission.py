@@ -1,0 +1,253 @@
+"""Commits the first changes of a stack's deploy together with its checkpoint and its row.
+
+The leader does the rest: `hivemind.orchestrator.stack_deploys`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Annotated, TypeVar
+
+import msgspec
+import trio
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.apply.changes import Planned
+from api.formats.apply.checkpoints import make_checkpoint, make_id, plan_checkpoint
+from api.formats.apply.deploy_rows import MEMBER_KINDS, make_row, plan_begin
+from api.formats.apply.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
+from api.formats.apply.stages import FirstStage, Plan, Stage, hold_back
+from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
+from consensus.apply.stack_rollouts import Blockers, find_blockers
+from consensus.commands import AdvanceStackDeploy, AnyCommand
+from consensus.log.features import STACK_DEPLOYS
+from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
+from consensus.outcomes import refuse_level
+from consensus.queries.stack_deploys import (
+    find_checkpoint,
+    find_newest_deploy,
+    find_open_deploy,
+    find_row,
+    list_deploys,
+)
+from consensus.store.state import State
+
+T = TypeVar("T")
+Timeout = Annotated[float, Meta(ge=0, le=10**9)]
+MOST_PLANS = 5
+
+
+class Submission(Struct, frozen=True, kw_only=True):
+    """How a stack is deployed.
+
+    Attributes:
+        content: what the request wants, by which a last stage is matched with its first.
+        is_recorded: whether the change is a deploy of its own, and not a step such as a chart's hook.
+        is_chart: whether a run deploys the objects of a chart. That is atomic, but has no stages and cannot be queued,
+            because the hooks after it expect the final objects.
+    """
+
+    atomic: bool = False
+    stage: Stage | None = None
+    timeout_s: float = 0.0
+    source: DeploySource = DeploySource()
+    content: object = None
+    is_recorded: bool = True
+    is_chart: bool = False
+
+    @property
+    def mode(self) -> DeployMode:
+        return "atomic" if self.atomic or self.is_chart else "immediate" if self.stage is None else "staged"
+
+    def check(self, state: State) -> None:
+        """Raises InvalidRequest, and Conflict while a node is too old for an atomic deploy."""
+        if self.atomic and self.stage is not None:
+            raise InvalidRequest("stage: expected none with `atomic`, for which the cluster applies the stages")
+        if self.atomic and state.feature_level < STACK_DEPLOYS:
+            raise translate_refusal(refuse_level(state.feature_level, STACK_DEPLOYS))
+
+
+UNRECORDED, CHART = Submission(is_recorded=False), Submission(is_chart=True)
+
+
+async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Return the result of `attempt`. Repeat it if it is refused after another deploy of the stack has moved on."""
+    for _ in range(MOST_PLANS - 1):
+        seen, warnings = find_newest_deploy(call.state, stack), list(call.image_warnings)
+        try:
+            return await attempt()
+        except Exception as error:
+            failure = translate(error)
+            if not isinstance(failure, Conflict | NotFound) or find_newest_deploy(call.state, stack) is seen:
+                raise failure from error
+        call.image_warnings[:] = warnings
+    return await attempt()
+
+
+def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed | None:
+    """Return the deploy that an earlier attempt of the request's run has submitted, so that no migration repeats."""
+    run = call.identity.run
+    rows = list_deploys(call.state, stack) if run is not None and submission.atomic else ()
+    row = next((each for each in rows if run and each.source.run_id == run.id and each.mode == "atomic"), None)
+    if row is None:
+        return None
+    objects = [
+        DeployedObject(kind=each.kind, name=each.name, change=each.change, deployment_id=each.deployment_id or None)
+        for each in row.changes
+    ]
+    return Deployed(objects, [], checkpoint=row.checkpoint or None, deploy=row.number)
+
+
+def must_queue(plan: Plan, submission: Submission) -> bool:
+    """Return whether the deploy waits for earlier ones. A user's own rollout makes the cluster refuse it instead."""
+    blockers = _find_blockers(plan) if submission.atomic else Blockers()
+    return bool(blockers) and not blockers.has_foreign
+
+
+def _find_blockers(plan: Plan) -> Blockers:
+    changes = [each for each in plan.changes if each.kind in ("app", "job") and each.operation is not None]
+    updated = [each.name for each in changes if each.verb == "update"]
+    return find_blockers(plan.state, plan.stack, updated) if changes else Blockers()
+
+
+async def split_stages(call: Call, plan: Plan) -> tuple[list[Planned], FirstStage | None]:
+    """Admit the whole plan. Return the changes to make now, and the first stage if they are only that."""
+    first = await trio.to_thread.run_sync(hold_back, plan.state, plan.stack, plan.wanted, plan.changes)
+    if first is None:
+        return plan.changes, None
+    await rehearse_plan(call, plan.changes)
+    early = await trio.to_thread.run_sync(plan.replan, first.wanted)
+    try:
+        await rehearse_plan(call, early)
+    except* (Conflict, InvalidRequest, PermissionDenied):
+        # The old and the new cannot exist together, as within a quota.
+        first = None
+    return (plan.changes if first is None else early), first
+
+
+async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> Deployed:
+    """Commit what a stack's deploy changes at once. Raises ApiError, and has changed nothing then."""
+    state, stack, first = plan.state, plan.stack, None
+    is_recorded = submission.is_recorded and state.feature_level >= STACK_DEPLOYS
+    if is_recorded and submission.stage == "last":
+        _refuse_late_stage(call, plan, submission)
+    if is_queued := must_queue(plan, submission):
+        # The cluster's own refusals can only be known once the rollouts have ended.
+        await rehearse_plan(call, plan.changes, more, applied=False)
+        now = [each for each in plan.changes if each.kind not in MEMBER_KINDS]
+        pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
+    else:
+        has_stages = submission.atomic or submission.stage == "first"
+        now, first = await split_stages(call, plan) if has_stages else (plan.changes, None)
+        pending = [] if first is None else first.deferred
+    record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
+    checkpoint = await trio.to_thread.run_sync(record)
+    records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint)]
+    deferred, number = [] if first is None else first.deferred, None
+    resumed = find_open_deploy(state, stack) if submission.stage == "last" else None
+    if is_recorded and resumed is not None and resumed.fingerprint == _fingerprint(call, submission):
+        row = await trio.to_thread.run_sync(make_row, plan, call.author, submission.source)
+        step = partial(AdvanceStackDeploy, stack=stack, number=resumed.number, version=resumed.version)
+        records.append(step(status=StackDeployStatus.FINISHING, applied=row.changes))
+        number = resumed.number
+    elif is_recorded and _needs_row(plan, submission, more):
+        describe = partial(
+            make_row,
+            plan,
+            call.author,
+            submission.source,
+            deferred=deferred,
+            status=StackDeployStatus.QUEUED if is_queued else StackDeployStatus.APPLYING,
+            mode=submission.mode,
+            checkpoint="" if checkpoint is None else checkpoint.id,
+            fingerprint=_fingerprint(call, submission) if submission.stage else "",
+            timeout_s=submission.timeout_s,
+        )
+        row = await trio.to_thread.run_sync(describe)
+        records.append(plan_begin(plan, row, pending))
+        number = row.number
+    done = await execute(call, now, more, records)
+    members = [describe_object(each) for each in plan.changes if is_queued and each.kind in MEMBER_KINDS]
+    removals = _warn_of_removals(plan) if is_recorded and submission.mode == "immediate" else []
+    return Deployed(
+        objects=[*done.objects, *members],
+        warnings=[*done.warnings, *removals],
+        deferred=[describe_object(each) for each in deferred],
+        checkpoint=None if checkpoint is None else checkpoint.id,
+        deploy=number,
+    )
+
+
+def _make_checkpoint(
+    call: Call, plan: Plan, submission: Submission, now: Sequence[Planned], first: FirstStage | None, *, is_queued: bool
+) -> StackCheckpoint | None:
+    state, stack, is_of_run = plan.state, plan.stack, call.identity.run is not None
+    known, previous = state.last_deploys.get(stack), find_open_deploy(state, stack)
+    inherits = False
+    if submission.is_recorded and submission.stage != "last" and previous is not None:
+        # A deploy that has applied everything counts as the previous version, unless this one aborts its rollouts.
+        is_unfinished = previous.mode == "atomic" or previous.has_deferred_changes
+        is_aborted = is_queued and bool(_find_blockers(plan).aborts)
+        inherits = (is_unfinished or is_aborted) and find_checkpoint(state, previous) is not None
+    extends = inherits or (submission.stage == "last" and known is not None and known.is_open)
+    found = make_checkpoint(state, stack, now, first=first, is_of_run=is_of_run, extends=extends, has_more=is_queued)
+    # With a new id, the client of the superseded deploy cannot roll this one back.
+    return replace(found, id=make_id(), is_of_run=is_of_run) if found is not None and inherits else found
+
+
+def _is_changing(plan: Plan) -> bool:
+    return any(each.operation is not None for each in plan.changes)
+
+
+def _needs_row(plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> bool:
+    """Return whether a request gets a row. One that repeats the last deploy and does not wait needs none."""
+    if submission.mode == "atomic" or _is_changing(plan):
+        return True
+    newest = find_newest_deploy(plan.state, plan.stack)
+    is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_only_observed(newest)
+    return submission.stage != "last" and (bool(more) or not is_settled)
+
+
+def _is_only_observed(row: StackDeploy) -> bool:
+    return row.status is StackDeployStatus.APPLYING and row.mode != "atomic" and not row.has_deferred_changes
+
+
+def _fingerprint(call: Call, submission: Submission) -> str:
+    # Keyed, because the content has secrets.
+    content = msgspec.json.encode(submission.content, order="sorted")
+    return hashlib.blake2b(content, digest_size=12, key=call.deps.fingerprint_key()).hexdigest()
+
+
+def _refuse_late_stage(call: Call, plan: Plan, submission: Submission) -> None:
+    """A last stage carries the whole project again, and would undo a deploy that has followed its first stage."""
+    newest = find_newest_deploy(plan.state, plan.stack)
+    if newest is None or not _is_changing(plan):
+        return
+    if newest.fingerprint != _fingerprint(call, submission):
+        raise Conflict(
+            f"stage: the newest deploy of stack {plan.stack!r}, number {newest.number} by {newest.author.username}, is"
+            " not the first stage of this request, so this one is superseded"
+        )
+    if newest.status in (StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK):
+        raise Conflict(f"stage: deploy {newest.number} of stack {plan.stack!r} was rolled back: {newest.message}")
+
+
+def _warn_of_removals(plan: Plan) -> list[str]:
+    state = plan.state
+    names = (each.name for each in plan.changes if (each.kind, each.verb) == ("app", "delete"))
+    serving = sorted(
+        name
+        for name in names
+        if any(map(state.serves, state.list_app_tasks(find_row(state, "apps", plan.stack, name).name)))
+    )
+    return [
+        f"{name} was serving, and is deleted without waiting for the other services; with --atomic (`atomic` in the"
+        " API), it stays until they are healthy, and a failed deploy is rolled back"
+        for name in serving
+    ]

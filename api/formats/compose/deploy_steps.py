@@ -1,0 +1,170 @@
+"""The steps of an atomic deploy that change the stack after its submission. The leader decides when each is due.
+
+Each is one batch that ends with a command for the deploy's present version, so a superseded deploy changes nothing.
+All raise ApiError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Any
+
+import trio
+from msgspec.structs import replace
+
+from api.auth.deploy_identity import identify_author, identify_recovery
+from api.auth.identity import Identity
+from api.dispatch.call import Call, Services
+from api.formats.apply.changes import Planned, name_old_versions
+from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
+from api.formats.apply.deploy_rows import MEMBER_KINDS, describe_changes
+from api.formats.apply.execution import execute
+from api.formats.apply.restoring import omit_objects, plan_objects
+from api.formats.apply.stages import FirstStage, Plan
+from api.formats.apply.submission import split_stages
+from api.formats.compose.rollbacks import prepare_rollback
+from api.http.errors import Conflict
+from api.http.query import Query
+from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.commands import AdvanceStackDeploy, AnyCommand
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
+from consensus.queries import data_uses
+from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration
+from consensus.rights.reach import EVERYWHERE
+from consensus.store.state import State
+
+
+async def start(services: Services, row: StackDeploy) -> None:
+    """Apply the first stage of a queued deploy."""
+    call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
+    plan = await trio.to_thread.run_sync(_plan_start, call.state, row)
+    now, first = await split_stages(call, plan)
+    await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
+
+
+async def finish(services: Services, row: StackDeploy) -> None:
+    """Delete the old services, and move their ports and domains."""
+    call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
+    plan = await trio.to_thread.run_sync(_plan_finish, call.state, row)
+    await _commit(call, row, plan, plan.changes, None, StackDeployStatus.FINISHING)
+
+
+async def roll_back(services: Services, row: StackDeploy) -> None:
+    """Restore what the deploy, and those that it has superseded, have replaced."""
+    call = _make_call(services, row, identify_recovery(services.deps.replica.state, row))
+    call.is_recovery = True
+    known = find_checkpoint(call.state, row)
+    if known is None:
+        raise Conflict("the previous version is no longer on record")
+    rollback = await prepare_rollback(call, known, [each.name for each in row.failures], row)
+    applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
+    step = _advance(row, StackDeployStatus.ROLLING_BACK, applied, rollback.warnings)
+    await execute(call, rollback.plan.changes, rollback.files, [rollback.record, step])
+
+
+def _select(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
+    """Return the wanted state of the objects of `changes`, without those that were changed manually."""
+    objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
+    for each in changes:
+        if (field := MEMBER_KINDS.get(each.kind)) is not None:
+            objects[field][each.name] = getattr(row.objects, field).get(each.name)
+    return omit_objects(replace(row.objects, **objects), row.overridden)
+
+
+def _plan_start(state: State, row: StackDeploy) -> Plan:
+    objects = _select(row, (each for each in row.changes if each.change != "none"))
+    # As in the request, mounts without a version get the newest one.
+    apps = {
+        name: spec and data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0))
+        for name, spec in objects.apps.items()
+    }
+    # Stopping a migration that hangs is how users let the queued deploy start, and that has to run its own.
+    scaled = {
+        name
+        for name in row.scaled
+        if (app := find_row(state, "apps", row.stack, name)) and not is_migration(state, app)
+    }
+    for name in scaled & apps.keys():
+        if (spec := apps[name]) is not None:
+            apps[name] = replace(
+                spec, replicas=find_coming_spec(state, find_row(state, "apps", row.stack, name)).replicas
+            )
+    return plan_objects(
+        state,
+        row.stack,
+        replace(objects, apps=apps),
+        starts=row.source.kind not in ("rollback", "upgrade"),
+        restarts=frozenset(each.name for each in row.changes if each.change == "restart"),
+        repeated=frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create")),
+        unsized=set(row.unsized) - scaled,
+    )
+
+
+def _plan_finish(state: State, row: StackDeploy) -> Plan:
+    deferred = [each for each in row.changes if each.is_deferred]
+    objects = _select(row, (each for each in deferred if each.change == "delete"))
+    apps = dict(objects.apps)
+    for name in (each.name for each in deferred if each.kind == "app" and each.change != "delete"):
+        wanted, app = row.objects.apps.get(name), find_row(state, "apps", row.stack, name)
+        if wanted is not None and app is not None:
+            # Only these fields are deferred, so manual changes of others stay.
+            running = name_old_versions(state, as_written(state, find_coming_spec(state, app), pins=True))
+            apps[name] = replace(running, routes=wanted.routes, ports=wanted.ports)
+    return plan_objects(state, row.stack, replace(objects, apps=apps), pins=True)
+
+
+async def _commit(
+    call: Call,
+    row: StackDeploy,
+    plan: Plan,
+    now: Sequence[Planned],
+    first: FirstStage | None,
+    status: StackDeployStatus,
+) -> None:
+    state = plan.state
+    records: list[AnyCommand] = []
+    if (known := find_checkpoint(state, row)) is not None:
+        extend = partial(make_checkpoint, state, row.stack, now, first=first, is_of_run=known.is_of_run, extends=True)
+        records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
+    applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
+    await execute(call, now, {}, [*records, _advance(row, status, applied)])
+
+
+def _advance(
+    row: StackDeploy, status: StackDeployStatus, applied: tuple[ObjectChange, ...], warnings: Sequence[str] = ()
+) -> AdvanceStackDeploy:
+    return AdvanceStackDeploy(
+        stack=row.stack,
+        number=row.number,
+        version=row.version,
+        status=status,
+        applied=applied,
+        warnings=tuple(warnings),
+    )
+
+
+def _make_call(services: Services, row: StackDeploy, identity: Identity) -> Call:
+    """Return the request in whose name the step is admitted and audited."""
+    match = services.table.find("PUT", f"/stacks/{row.stack}")
+    assert match is not None
+
+    async def read_body() -> bytes:
+        return b""
+
+    return Call(
+        services=services,
+        route=match[0],
+        path=match[1],
+        target=f"/stacks/{row.stack}/deploys/{row.number}",
+        address="",
+        query=Query([]),
+        headers={},
+        identity=identity,
+        names=None,
+        reach=EVERYWHERE,
+        still_allowed=lambda: True,
+        read_body=read_body,
+    )

@@ -1,0 +1,140 @@
+"""Rolls a stack back, together with its stored files: to its checkpoint, or to a retained deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.formats.apply.checkpoints import list_names, make_id, note_objects
+from api.formats.apply.deploy_rows import MEMBER_KINDS, make_row, plan_begin
+from api.formats.apply.execution import Deployed, execute
+from api.formats.apply.restoring import omit_objects, plan_rollback
+from api.formats.apply.stages import Plan
+from api.formats.apply.submission import Submission, submit
+from api.formats.compose.stored_files import plan_earlier_files
+from api.http.errors import Conflict, NotFound
+from api.specs.stored_inputs import rely_on
+from api.views.stack import find_files_secret
+from consensus.commands import AnyCommand, SetStackCheckpoint
+from consensus.log.features import STACK_DEPLOYS
+from consensus.model.app_spec import HOOK_LABEL
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
+from consensus.model.stack_deploy import DeploySource, StackDeploy, make_deploy_id
+from consensus.queries import data_uses
+from consensus.queries.delegates import has_power
+from consensus.queries.stack_deploys import find_row, list_deploys
+from consensus.queries.stack_drift import list_members
+from consensus.rights.access import SEE_ENV
+from consensus.store.state import State
+
+
+class Rollback(Struct, frozen=True):
+    """The changes that return a stack to its checkpoint.
+
+    Attributes:
+        warnings: what they cannot undo.
+        files: the operations that store the earlier files again.
+        record: the command that stores the next checkpoint.
+    """
+
+    plan: Plan
+    warnings: list[str]
+    files: Mapping[str, Operation]
+    record: SetStackCheckpoint
+
+
+async def prepare_rollback(
+    call: Call, known: StackCheckpoint, failed: Sequence[str] | None, row: StackDeploy | None = None
+) -> Rollback:
+    """Plan the return to a checkpoint. Raises Unavailable.
+
+    `failed`: the services that made the deploy fail; None if a person requests the rollback of a deploy that worked.
+    `row`: the open deploy, whose manual changes stay.
+    """
+    state, stack = call.state, known.stack
+    replaced = known.before if row is None else omit_objects(known.before, row.overridden)
+    plan, warnings = await trio.to_thread.run_sync(
+        partial(plan_rollback, state, stack, replaced, is_requested=failed is None, unsized=row.scaled if row else ())
+    )
+    before = note_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
+    checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_id(), before=before)
+    # The status of a stack from a repository has its failed run.
+    if failed and not known.is_of_run:
+        secret = find_files_secret(state, stack)
+        failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
+        checkpoint = StackCheckpoint(stack=stack, id=make_id(), before=before or ReplacedObjects(), failure=failure)
+    files = await plan_earlier_files(call, stack, known.before.files_version)
+    return Rollback(plan, warnings, files, SetStackCheckpoint(stack, checkpoint))
+
+
+async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
+    """Return to the stack's checkpoint at once. None if there is nothing to roll back. Raises ApiError."""
+    known = call.state.last_deploys.get(stack)
+    if (known is None or (known.is_spent and known.failure is not None)) and failed is None:
+        earlier = f"`hivemind stack history {stack}` lists the deploys for --to, and " * bool(
+            list_deploys(call.state, stack)
+        )
+        raise Conflict(
+            f"stack {stack!r} has no deploy to roll back; {earlier}`hivemind app rollback` returns a single service"
+        )
+    if known is not None and checkpoint not in (None, known.id):
+        raise Conflict(f"stack {stack!r} was deployed again meanwhile, so nothing is rolled back")
+    is_foreign = known is not None and call.identity.run is not None and not known.is_of_run
+    if known is None or is_foreign or (failed and not known.before.has_broken(failed)):
+        return None
+    rollback = await prepare_rollback(call, known, failed)
+    plan, row, record = rollback.plan, None, rollback.record
+    records: list[AnyCommand] = [record]
+    if plan.state.feature_level >= STACK_DEPLOYS:
+        row = make_row(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
+        # Only a requested rollback can be undone.
+        own = "" if record.checkpoint is None or failed is not None else record.checkpoint.id
+        records.append(plan_begin(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
+    call.is_recovery = failed is not None
+    done = await execute(call, plan.changes, rollback.files, records)
+    return Deployed(done.objects, rollback.warnings, deploy=None if row is None else row.number)
+
+
+async def return_to_deploy(call: Call, stack: str, number: int, timeout_s: float) -> Deployed:
+    """Deploy the version of a retained deploy again, atomically and with the caller's permissions. Raises ApiError."""
+    call.identity.authorise_in(SEE_ENV, stack)
+    state, source = call.state, DeploySource(kind="rollback", rollback_to=number)
+    submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
+    submission.check(state)
+    row = state.stack_deploys.get(make_deploy_id(stack, number))
+    if row is None:
+        known = ", ".join(str(each.number) for each in list_deploys(state, stack)) or "none"
+        raise NotFound(f"to: expected a retained deploy of stack {stack!r} ({known}), got {number}")
+    _rely_on_mounted_data(call, row)
+    plan, warnings = await trio.to_thread.run_sync(
+        partial(plan_rollback, state, stack, _add_deletions(state, row), is_requested=True, unsized=row.unsized)
+    )
+    done = await submit(call, plan, submission, await plan_earlier_files(call, stack, row.objects.files_version))
+    return replace(done, warnings=[*warnings, *done.warnings])
+
+
+def _add_deletions(state: State, row: StackDeploy) -> ReplacedObjects:
+    """Return the objects of a deploy, with None for the members that the stack has gained since."""
+    objects = {field: dict(getattr(row.objects, field)) for field in MEMBER_KINDS.values()}
+    for kind, spec in list_members(state, row.stack):
+        if HOOK_LABEL not in spec.labels:
+            objects[MEMBER_KINDS[kind]].setdefault(short(spec.name), None)
+    return replace(row.objects, **objects)
+
+
+def _rely_on_mounted_data(call: Call, row: StackDeploy) -> None:
+    """Once a privileged service is gone, any member can write the secrets and config files that it mounted."""
+    for spec in (*row.objects.apps.values(), *row.objects.jobs.values()):
+        for table in data_uses.FIELDS if spec is not None and has_power(call.state, spec) else ():
+            assert spec is not None
+            for mount in data_uses.list_data_mounts(spec, table):
+                data = find_row(call.state, table, row.stack, mount.name)
+                if data is not None and (mount.used_version or data.version) in data.versions:
+                    rely_on(call, data, row.stack, mount.used_version or 0)

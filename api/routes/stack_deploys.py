@@ -1,0 +1,99 @@
+"""The deploys of a stack: list, get, cancel."""
+
+from __future__ import annotations
+
+from api.dispatch.call import Call
+from api.formats.apply.execution import rehearse_plan
+from api.formats.apply.submission import replanning
+from api.formats.compose.rollbacks import prepare_rollback
+from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.responses import Response
+from api.resources.listing import Listing
+from api.resources.route import Route
+from api.routes.stacks import require_visible_apps
+from api.views.stack_deploy import StackDeployDetail, StackDeployItem, deploy_detail, deploy_item
+from consensus.commands import AdvanceStackDeploy
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
+from consensus.queries.stack_deploys import find_checkpoint, list_deploys
+from consensus.rights.access import Access, Need
+
+
+async def list_stack_deploys(call: Call) -> Response:
+    """List the retained deploys of a stack, newest first."""
+    require_visible_apps(call)
+    state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
+    rows = list_deploys(state, call.path["stack_name"])[::-1]
+    return await call.paginate(rows, lambda row: deploy_item(state, row, now_s, watch_s))
+
+
+async def get_stack_deploy(call: Call) -> Response:
+    """Get a deploy of a stack, with the progress of its services or its result."""
+    return _describe(call, _require_deploy(call))
+
+
+async def cancel_stack_deploy(call: Call) -> Response:
+    """Cancel an open deploy, and roll the stack back. A running migration is awaited. A first deploy only ends."""
+    stack = _require_deploy(call).stack
+    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
+    await replanning(call, stack, lambda: _cancel(call))
+    return _describe(call, _require_deploy(call))
+
+
+async def _cancel(call: Call) -> None:
+    row = _require_deploy(call)
+    if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
+        raise Conflict(f"deploy {row.number} of stack {row.stack!r} cannot be cancelled: its status is {row.status}")
+    status, message = StackDeployStatus.ROLLING_BACK, f"cancelled by {call.identity.username}"
+    if (known := find_checkpoint(call.state, row)) is None:
+        status, message = StackDeployStatus.FAILED, f"{message}; there is nothing to roll back to, so its services stay"
+    else:
+        # The leader rolls back with the author's permissions, which must not exceed the caller's for these changes.
+        rollback = await prepare_rollback(call, known, [], row)
+        call.is_recovery = True
+        await rehearse_plan(call, rollback.plan.changes, applied=False)
+    await call.propose(
+        AdvanceStackDeploy(stack=row.stack, number=row.number, version=row.version, status=status, message=message)
+    )
+
+
+def _require_deploy(call: Call) -> StackDeploy:
+    require_visible_apps(call)
+    stack, number = call.path["stack_name"], call.path["number"]
+    if not (number.isascii() and number.isdecimal() and len(number) < 19):
+        raise InvalidRequest(f"number: expected the number of a deploy, got {number[:40]!r}")
+    row = call.state.stack_deploys.get(make_deploy_id(stack, int(number)))
+    if row is None:
+        raise NotFound(f"stack {stack!r} has no deploy {number}")
+    return row
+
+
+def _describe(call: Call, row: StackDeploy) -> Response:
+    shows_logs = call.identity.reach(Need(Access.VIEW, "logs:read")).holds(row.stack)
+    return Response(deploy_detail(call.state, row, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs))
+
+
+ROUTES = (
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/deploys",
+        access=Access.SELF,
+        handler=list_stack_deploys,
+        listing=Listing("deploys", StackDeployItem),
+    ),
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/deploys/{number}",
+        access=Access.SELF,
+        handler=get_stack_deploy,
+        answer=StackDeployDetail,
+    ),
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/deploys/{number}/cancel",
+        access=Access.SELF,
+        handler=cancel_stack_deploy,
+        answer=StackDeployDetail,
+        batchable=False,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,225 @@
+"""The deploys of a stack: who deployed what and when, the progress, and the result."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from api.views.container import time_or_none
+from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
+from api.views.fields import same_fields
+from consensus.apply.stack_rollouts import find_step_blockers
+from consensus.encoding.timestamp import format_utc
+from consensus.model.stack_deploy import ObjectChange, SourceKind, StackDeploy, StackDeployStatus
+from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
+from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
+from consensus.store.state import State
+
+_MOST_NAMED = 3
+
+
+class StackDeploySummary(Struct, frozen=True, kw_only=True):
+    """A deploy of a stack.
+
+    Attributes:
+        number: counts the deploys of the stack, from 1.
+        message: what it waits for, or why it failed and what to do.
+    """
+
+    number: int
+    status: StackDeployStatus
+    message: str
+
+
+class StackDeploySource(Struct, frozen=True, kw_only=True):
+    """Where the version of a deploy comes from.
+
+    Attributes:
+        run_id: the run of the stack's pipeline that submitted it.
+        rollback_to: the deploy that a rollback restores; null if it undoes the one before.
+    """
+
+    kind: SourceKind
+    commit: str | None
+    run_id: str | None
+    template: str | None
+    rollback_to: int | None
+
+
+class StackDeployChange(Struct, frozen=True, kw_only=True):
+    """What a deploy does with an object: create, update, start, restart, delete or none.
+
+    Attributes:
+        deferred: whether all or part of it waits until the services are healthy.
+        fields: the names of the changed fields of an app or job.
+    """
+
+    kind: str
+    name: str
+    change: str
+    deferred: bool
+    deployment_id: str | None
+    image: str | None
+    fields: list[str]
+
+
+class StackDeployItem(StackDeploySummary, frozen=True, kw_only=True):
+    """A deploy in the history of a stack.
+
+    Attributes:
+        atomic: whether the cluster rolls it back if it fails.
+        current: whether it is the newest one that succeeded.
+        warnings: what a rollback could not undo, and the manual changes that were left alone.
+    """
+
+    is_final: bool
+    atomic: bool
+    current: bool
+    author: str
+    created_at: str
+    finished_at: str | None
+    superseded_by: int | None
+    source: StackDeploySource
+    changes: list[StackDeployChange]
+    warnings: list[str]
+
+
+class StackDeployService(Struct, frozen=True, kw_only=True):
+    """An app or job that an open deploy waits for. `ready` of its `wanted` replicas serve or have completed."""
+
+    kind: str
+    name: str
+    state: ServiceState
+    ready: int
+    wanted: int
+    message: str
+    deployment_id: str | None
+
+
+class StackDeployFailure(Struct, frozen=True, kw_only=True):
+    """An app or job that made a deploy or its rollback fail."""
+
+    name: str
+    message: str
+    deployment_id: str | None
+    failed_replicas: list[FailedReplicaItem]
+
+
+class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
+    """A deploy with its progress.
+
+    Attributes:
+        services: as they are now; empty once the deploy has ended.
+        rollback_changes: those of its automatic rollback.
+    """
+
+    services: list[StackDeployService]
+    failures: list[StackDeployFailure]
+    rollback_changes: list[StackDeployChange]
+
+
+def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: float) -> StackDeploySummary | None:
+    row = find_newest_deploy(state, stack)
+    if row is None:
+        return None
+    message = _explain(state, row, observe_services(state, row, now_s, watch_s))
+    return StackDeploySummary(number=row.number, status=row.status, message=message)
+
+
+def deploy_item(state: State, row: StackDeploy, now_s: float, watch_s: float) -> StackDeployItem:
+    return _make_item(state, row, observe_services(state, row, now_s, watch_s))
+
+
+def deploy_detail(
+    state: State, row: StackDeploy, now_s: float, watch_s: float, *, shows_logs: bool
+) -> StackDeployDetail:
+    services = observe_services(state, row, now_s, watch_s)
+    failures = [
+        StackDeployFailure(
+            name=each.name,
+            message=each.message,
+            deployment_id=each.deployment_id or None,
+            failed_replicas=describe_failed_replicas(each.replicas if shows_logs else ()),
+        )
+        for each in row.failures
+    ]
+    return StackDeployDetail(
+        **same_fields(StackDeployItem, _make_item(state, row, services)),
+        services=[_describe_service(state, each, now_s) for each in services],
+        failures=failures,
+        rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
+    )
+
+
+def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> StackDeployItem:
+    good = [each.number for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
+    source = row.source
+    return StackDeployItem(
+        number=row.number,
+        status=row.status,
+        message=_explain(state, row, services),
+        is_final=row.status.is_final,
+        atomic=row.mode == "atomic",
+        current=[row.number] == good[-1:],
+        author=row.author.username,
+        created_at=format_utc(row.created_at_s),
+        finished_at=time_or_none(row.finished_at_s),
+        superseded_by=row.superseded_by or None,
+        source=StackDeploySource(
+            kind=source.kind,
+            commit=source.commit or None,
+            run_id=source.run_id or None,
+            template=source.template or None,
+            rollback_to=source.rollback_to or None,
+        ),
+        changes=[_describe_change(each) for each in row.changes],
+        warnings=list(row.warnings),
+    )
+
+
+def _describe_change(change: ObjectChange) -> StackDeployChange:
+    return StackDeployChange(
+        kind=change.kind,
+        name=change.name,
+        change=change.change,
+        deferred=change.is_deferred,
+        deployment_id=change.deployment_id or None,
+        image=change.image or None,
+        fields=list(change.fields),
+    )
+
+
+def _describe_service(state: State, seen: ServiceProgress, now_s: float) -> StackDeployService:
+    rollout, message = state.deployments.get(seen.deployment_id), seen.message
+    if rollout is not None and rollout.status.active and seen.state == "waiting":
+        message = deployment_message(state, state.apps.get(rollout.app), rollout, now_s)
+    return StackDeployService(
+        kind=seen.kind,
+        name=seen.name,
+        state=seen.state,
+        ready=seen.ready,
+        wanted=seen.wanted,
+        message=message,
+        deployment_id=seen.deployment_id or None,
+    )
+
+
+def _explain(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> str:
+    if row.status.is_final:
+        return row.message
+    if state.is_suspended(row.stack):
+        awaited = ["the end of the tenant's suspension"]
+    else:
+        awaited = [
+            f"{each.name} (paused)" if each.state == "paused" else each.name
+            for each in services
+            if each.state != "ready"
+        ]
+    if not awaited and row.has_deferred_changes and row.mode == "staged":
+        awaited = ["its client to send the last stage"]
+    elif not awaited and (row.has_deferred_changes or not services):
+        awaited = list(find_step_blockers(state, row).awaited)
+    more = f" and {len(awaited) - _MOST_NAMED} more" if len(awaited) > _MOST_NAMED else ""
+    waiting = f"waiting for {', '.join(awaited[:_MOST_NAMED])}{more}" if awaited else ""
+    return "; ".join(filter(None, (row.message, waiting)))

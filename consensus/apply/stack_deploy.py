@@ -1,0 +1,222 @@
+"""The deploys of stacks: their start, their steps, their retention, and manual changes during them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from consensus.apply import deployment
+from consensus.apply.data_pins import newest_versions
+from consensus.apply.draft import Draft
+from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
+from consensus.commands import AdvanceStackDeploy, BeginStackDeploy, RollbackDeployment
+from consensus.model.app import App
+from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL
+from consensus.model.mounts import DataMount
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import KEPT_DEPLOYS, ObjectChange, StackDeploy, StackDeployStatus, make_deploy_id
+from consensus.model.workload import WorkloadSpec
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.queries import data_uses
+from consensus.queries.endings import is_stopped
+from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
+from consensus.store import lookups
+from consensus.store.state import State
+from consensus.store.tables import find_namespace, list_labelled
+
+T = TypeVar("T")
+W = TypeVar("W", bound=WorkloadSpec)
+
+
+def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
+    row, previous = command.row, find_newest_deploy(draft.state, command.row.stack)
+    expected = (1, 0) if previous is None else (previous.number + 1, previous.version)
+    if (row.number, command.previous_version) != expected:
+        return conflict(f"another deploy of stack {row.stack!r} has changed it meanwhile")
+    down = {short(app.name) for app in _list_members(draft.before, "apps", row.stack) if is_down(draft.before, app)}
+    if previous is not None and not previous.status.is_final:
+        message = f"superseded by deploy {row.number} of {row.author.username}"
+        _put(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
+        if previous.mode == "atomic":
+            # What that deploy has taken down is expected back after a rollback.
+            down &= set(previous.down)
+    is_queued = row.status is StackDeployStatus.QUEUED
+    if is_queued:
+        _hold_new_versions(draft, row.stack)
+    draft.put(
+        replace(
+            row,
+            created_at_s=draft.time_s,
+            step_at_s=draft.time_s,
+            changes=_add_rollouts(draft.state, row.stack, row.changes, only_unchanged=is_queued),
+            objects=_capture(draft.state, row.stack, command.pending),
+            down=tuple(sorted(down)),
+        )
+    )
+    _prune(draft, row.stack)
+    return Done()
+
+
+def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
+    row = draft.state.stack_deploys.get(make_deploy_id(command.stack, command.number))
+    if row is None or row.version != command.version or row.status.is_final:
+        return conflict(f"deploy {command.number} of stack {command.stack!r} has changed meanwhile")
+    is_rollback = command.status is StackDeployStatus.ROLLING_BACK
+    reason = f"deploy {row.number} of the stack {'is rolled back' if is_rollback else 'supersedes it'}"
+    for rollout_id in command.aborts:
+        outcome = deployment.rollback(draft, RollbackDeployment(rollout_id), reason=reason)
+        if isinstance(outcome, Refusal):
+            return outcome
+    if command.applied is not None:
+        applied = _add_rollouts(draft.state, row.stack, command.applied)
+        row = replace(row, rollback_changes=applied) if is_rollback else replace(row, changes=_merge(row, applied))
+    _put(
+        draft,
+        row,
+        status=command.status,
+        step_at_s=row.step_at_s if command.applied is None else draft.time_s,
+        failures=(*row.failures, *command.failures),
+        warnings=(*row.warnings, *command.warnings),
+        message=command.message or row.message,
+    )
+    return Done()
+
+
+def _put(draft: Draft, row: StackDeploy, **changes: Any) -> None:
+    row = replace(row, version=row.version + 1, **changes)
+    draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
+
+
+def _add_rollouts(
+    state: State, stack: str, changes: Iterable[ObjectChange], *, only_unchanged: bool = False
+) -> tuple[ObjectChange, ...]:
+    """Add the ids of the rollouts that lead to the wanted specs. The batch has only just created most of them."""
+
+    def add(change: ObjectChange) -> ObjectChange:
+        is_known = (
+            change.kind == "app" and change.change != "delete" and not (only_unchanged and change.change != "none")
+        )
+        app = find_row(state, "apps", stack, change.name) if is_known else None
+        rollout = None if app is None else find_running_deployment(state, app)
+        return change if rollout is None else replace(change, deployment_id=rollout.id)
+
+    return tuple(map(add, changes))
+
+
+def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectChange, ...]:
+    """Return the changes of a deploy after one of its steps. The history keeps what the deploy was submitted with."""
+    done = {(each.kind, each.name): each for each in applied}
+
+    def merge(change: ObjectChange) -> ObjectChange:
+        step = done.get((change.kind, change.name), change)
+        rollout_id = step.deployment_id or change.deployment_id
+        return replace(change, is_deferred=change.is_deferred or step.is_deferred, deployment_id=rollout_id)
+
+    return tuple(map(merge, row.changes))
+
+
+def _list_members(state: State, table: str, stack: str) -> list[Any]:
+    rows = list_labelled(state, table, stack, STACK_LABEL, stack)
+    return [row for row in rows if HOOK_LABEL not in getattr(row, "spec", row).labels]
+
+
+def _capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
+    """Return the members of the stack as they will be when its rollouts and the `pending` changes are done."""
+    apps = (find_coming_spec(state, app) for app in _list_members(state, "apps", stack))
+    jobs = (job.spec for job in _list_members(state, "jobs", stack))
+    files = find_row(state, "secrets", stack, STACK_LABEL)
+    return ReplacedObjects(
+        apps=_overlay(
+            {short(spec.name): as_written(state, spec, pins=True) for spec in apps},
+            {name: spec and _pin_newest(state, spec) for name, spec in pending.apps.items()},
+        ),
+        jobs=_overlay({short(spec.name): as_written(state, spec) for spec in jobs}, pending.jobs),
+        policies=_overlay({row.name: row for row in _list_members(state, "network_policies", stack)}, pending.policies),
+        files_version=0 if files is None else files.version,
+    )
+
+
+def _overlay(present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
+    return {name: each for name, each in sorted({**present, **pending}.items()) if each is not None}
+
+
+def _pin_newest(state: State, spec: W) -> W:
+    def pin(table: str, mount: DataMount) -> DataMount:
+        row = None if mount.version else find_row(state, table, spec.namespace, short(mount.name))
+        return mount if row is None else replace(mount, pinned=row.version)
+
+    return data_uses.map_data_mounts(spec, pin)
+
+
+def _hold_new_versions(draft: Draft, stack: str) -> None:
+    """Keep the leader from giving a queued deploy's secrets and configs to the old code."""
+    for app in _list_members(draft.state, "apps", stack):
+        stored = newest_versions(draft.state, app.spec).items() - newest_versions(draft.before, app.spec).items()
+        if stored:
+            draft.put_app(replace(app, data_versions=app.data_versions | dict(sorted(stored))))
+
+
+def _prune(draft: Draft, stack: str) -> None:
+    """Delete the oldest deploy, or first one that changed nothing. Clients may still be watching the last two."""
+    rows = list_deploys(draft.state, stack)
+    if len(rows) > KEPT_DEPLOYS:
+        good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED][-1:]
+        candidates = (row for row in rows[:-2] if not any(row is each for each in good))
+        draft.delete(StackDeploy, min(candidates, key=lambda row: (not row.changes_nothing, row.number)).id)
+
+
+def track(draft: Draft) -> None:
+    """At the end of an entry, record manual changes in open deploys, and delete the history of stacks that are gone.
+
+    A batch may delete the last app of a stack before it creates the next one, so no single command can tell.
+    """
+    if not draft.state.stack_deploys:
+        return
+    written = dict(draft.written)
+    for table, key in (each for each in written if each[0] in ("apps", "jobs", "pipelines")):
+        stack = find_namespace(draft.before, table, key) or find_namespace(draft.state, table, key) or ""
+        if key not in getattr(draft.state, table) and not _exists(draft.state, stack):
+            for row in list_deploys(draft.state, stack):
+                draft.delete(StackDeploy, row.id)
+            continue
+        open_row = None if draft.origin is None or table == "pipelines" else find_open_deploy(draft.state, stack)
+        # The deploy's own steps write its row in the same entry.
+        if open_row is not None and ("stack_deploys", open_row.id) not in written:
+            _note_manual_change(draft, open_row, table, key)
+
+
+def _exists(state: State, stack: str) -> bool:
+    has_apps = state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.GIT_STACKS, stack)
+    return bool(has_apps or _list_members(state, "jobs", stack))
+
+
+def _note_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) -> None:
+    name, before, after = short(key), getattr(draft.before, table).get(key), getattr(draft.state, table).get(key)
+    if name in row.overridden or not (name in row.objects.apps or any(each.name == name for each in row.changes)):
+        return
+    if before is None or after is None or _was_updated(draft, before, after):
+        warning = (
+            f"{name} was {'deleted' if after is None else 'changed'} manually during the deploy, and is left alone"
+        )
+        _put(draft, row, overridden=(*row.overridden, name), warnings=(*row.warnings, warning))
+    elif isinstance(after, App) and name not in row.scaled and _was_scaled(draft, before, after):
+        warning = f"{name} was scaled or stopped manually during the deploy, and keeps its number of replicas"
+        _put(draft, row, scaled=(*row.scaled, name), warnings=(*row.warnings, warning))
+
+
+def _was_updated(draft: Draft, before: Any, after: Any) -> bool:
+    if isinstance(after, App):
+        # The rollback of a known deployment is no update: it makes the deploy fail.
+        rollout = draft.state.find_deployment(after)
+        known = draft.before.deployments.get(after.rollout)
+        return rollout is not None and (known is None or known.started_at_s is None)
+    return bool(before.spec != after.spec)
+
+
+def _was_scaled(draft: Draft, before: App, after: App) -> bool:
+    is_stopped_now = is_stopped(draft.state, after)
+    return before.spec.replicas != after.spec.replicas or is_stopped(draft.before, before) != is_stopped_now

@@ -1,0 +1,109 @@
+"""The rollouts and migrations that are under way in a stack, and what they mean for its next change."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from msgspec import Struct
+
+from consensus.apply.rollout import is_only_watched, target_spec
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.namespace import short
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.strategy import ABTesting
+from consensus.queries.endings import has_ended
+from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.store.state import State
+from consensus.store.tables import list_labelled
+
+
+class Blockers(Struct, frozen=True):
+    """What keeps apps from being updated now.
+
+    Attributes:
+        awaited: in words, what must end first.
+        aborts: the ids of the rollouts to roll back.
+        has_foreign: whether a user has started one of the rollouts, outside of a deploy.
+    """
+
+    awaited: tuple[str, ...] = ()
+    aborts: tuple[str, ...] = ()
+    has_foreign: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.awaited or self.aborts)
+
+
+def find_running_deployment(state: State, app: App) -> Deployment | None:
+    """Return the deployment that is changing the app, unless it only tries variants or is rolling back."""
+    deployment = state.find_deployment(app)
+    if deployment is None or isinstance(deployment.strategy, ABTesting):
+        return None
+    return None if deployment.status is DeploymentStatus.ROLLING_BACK else deployment
+
+
+def find_coming_spec(state: State, app: App) -> AppSpec:
+    """Return the spec to which the running deployment leads, or else the present one."""
+    deployment = find_running_deployment(state, app)
+    return app.spec if deployment is None else target_spec(app, deployment)
+
+
+def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blockers:
+    """Return what a change of the stack must wait for. `updated`: the bare names of the apps that it updates."""
+    known, abortable = set[str](), set[str]()
+    for row in list_deploys(state, stack):
+        known.update(each.deployment_id for each in (*row.changes, *(row.rollback_changes or ())))
+        # Aborting a rollback would bring back the version that it removes.
+        if row.mode == "atomic" or row.source.kind != "rollback":
+            abortable.update(each.deployment_id for each in row.changes)
+    awaited, aborts, has_foreign = list(_list_migrations(state, stack)), [], False
+    for name in sorted(updated):
+        app = find_row(state, "apps", stack, name)
+        rollout = None if app is None else state.find_deployment(app)
+        if rollout is None or is_only_watched(state, rollout):
+            continue
+        if rollout.status is DeploymentStatus.ROLLING_BACK:
+            awaited.append(f"the rollback of {name} ({rollout.id})")
+            continue
+        has_foreign |= not (rollout.reason or rollout.id in known)
+        if rollout.status is DeploymentStatus.PAUSED or (rollout.id in abortable and _may_abort(state, app, rollout)):
+            aborts.append(rollout.id)
+        else:
+            awaited.append(f"the update of {name} ({rollout.id})")
+    return Blockers(tuple(awaited), tuple(aborts), has_foreign)
+
+
+def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
+    """Return what the next changes of an open deploy must wait for."""
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        checkpoint = find_checkpoint(state, row)
+        names = [] if checkpoint is None else [name for name, spec in checkpoint.before.apps.items() if spec]
+    else:
+        coming = (each for each in row.changes if each.is_deferred or row.status is StackDeployStatus.QUEUED)
+        names = [each.name for each in coming if each.kind == "app" and each.change in ("create", "update")]
+    return find_blockers(state, row.stack, set(names).difference(row.overridden))
+
+
+def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
+    """Return whether no hook or one-shot of the rollout has started. Those must run to their end."""
+    if rollout.promoted or rollout.step == 0:
+        return False
+    started = (task for task in list_replicas(state, app) if task.node_id is not None)
+    return not (rollout.one_shot and any(task.revision in rollout.new_revisions for task in started))
+
+
+def _list_migrations(state: State, stack: str) -> Iterator[str]:
+    """Yield the running migrations in words. Replacing their database would kill them, so any change waits."""
+    for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
+        name, rollout = short(app.name), state.find_deployment(app)
+        if rollout is not None and rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
+            yield f"the pre hook of {name} (`hivemind deployment rollback {rollout.id}` ends it)"
+        elif is_migration(state, app) and any(
+            task.node_id is not None and not has_ended(task) for task in list_replicas(state, app)
+        ):
+            yield f"the migration {name} (`hivemind stop {stack}/{name}` ends it)"
+    for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
+        if not job.spec.schedule and any(not run.status.finished for run in state.list_runs(job.name)):
+            yield f"the job {short(job.name)}"

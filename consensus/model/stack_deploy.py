@@ -1,0 +1,156 @@
+"""The deploys of stacks. Each step is replicated, so any leader can finish a deploy or roll it back."""
+
+from __future__ import annotations
+
+import enum
+from typing import Literal
+
+from msgspec import Struct, field
+
+from consensus.model.deployment import FailedReplica
+from consensus.model.ownership import AuthorRights, Person
+from consensus.model.stack_checkpoint import ReplacedObjects
+
+KEPT_DEPLOYS = 10
+DeployMode = Literal["atomic", "immediate", "staged"]
+"""Who applies the deferred changes: the cluster, nobody because there are none, or the client's `stage: last`.
+
+Only an atomic deploy is rolled back automatically.
+"""
+SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
+
+
+class StackDeployStatus(enum.StrEnum):
+    """The stage of a deploy, or its result.
+
+    `queued`: it waits for a migration or for the rollouts of an earlier deploy. `applying`: services are created and
+    updated. `finishing`: old services are deleted, and their ports and domains move. `succeeded`: the migrations have
+    exited with 0, and the services serve. `rolled_back`: the previous version serves. `failed`: there was nothing to
+    roll back, or the rollback failed too.
+    """
+
+    QUEUED = "queued"
+    APPLYING = "applying"
+    FINISHING = "finishing"
+    ROLLING_BACK = "rolling_back"
+    SUCCEEDED = "succeeded"
+    ROLLED_BACK = "rolled_back"
+    FAILED = "failed"
+    SUPERSEDED = "superseded"
+
+    @property
+    def is_final(self) -> bool:
+        return self in (self.SUCCEEDED, self.ROLLED_BACK, self.FAILED, self.SUPERSEDED)
+
+
+class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Where the deployed version comes from.
+
+    Attributes:
+        pipeline: with `run_id`, the key of the pipeline whose run has submitted the deploy.
+        rollback_to: the number of the deploy that a rollback restores; 0 for the state before the last one.
+    """
+
+    kind: SourceKind = "files"
+    commit: str = ""
+    pipeline: str = ""
+    run_id: str = ""
+    template: str = ""
+    rollback_to: int = 0
+
+
+class DeployAuthor(Struct, frozen=True, kw_only=True):
+    """Who submitted a deploy. `rights` are those of the request, which the later steps never exceed."""
+
+    person: Person
+    username: str
+    rights: AuthorRights
+
+
+class ObjectChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a deploy does with one object.
+
+    Attributes:
+        name: without the namespace.
+        change: create, update, start, restart, run, delete or none.
+        is_deferred: whether all or part of it waits until the services are healthy.
+        fields: the names of the changed fields of an app or job.
+    """
+
+    kind: str
+    name: str
+    change: str
+    is_deferred: bool = False
+    deployment_id: str = ""
+    image: str = ""
+    fields: tuple[str, ...] = ()
+
+
+class DeployFailure(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An app or job that made a deploy fail. The rollback may delete it, so the last log lines are kept here."""
+
+    name: str
+    message: str
+    deployment_id: str = ""
+    replicas: tuple[FailedReplica, ...] = ()
+
+
+class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A deploy of a stack. Only the newest one of a stack can be open.
+
+    Attributes:
+        version: counts the changes of this row. A decision that was made for an older version is refused.
+        checkpoint: the id of the `StackCheckpoint` that holds the rollback target; "" if there is none.
+        fingerprint: of a staged request, by which its last stage is recognised.
+        timeout_s: how long the author is prepared to wait. No default deadline is shorter.
+        step_at_s: when the present stage began.
+        objects: all members of the stack as this deploy wants them, with their digests and secret versions.
+        unsized: the apps whose number of replicas the deploy leaves open.
+        down: the apps that did not serve before, and so need not serve after a rollback.
+        scaled: the apps that a user has scaled or stopped meanwhile. They keep their number of replicas.
+        overridden: the apps and jobs that a user has updated or deleted meanwhile. They are left alone.
+        rollback_changes: None until the rollback has been submitted.
+        message: why the deploy failed.
+    """
+
+    stack: str
+    number: int
+    version: int = 0
+    status: StackDeployStatus = StackDeployStatus.APPLYING
+    mode: DeployMode = "atomic"
+    author: DeployAuthor
+    source: DeploySource = DeploySource()
+    checkpoint: str = ""
+    fingerprint: str = ""
+    timeout_s: float = 0.0
+    created_at_s: float = 0.0
+    step_at_s: float = 0.0
+    finished_at_s: float | None = None
+    changes: tuple[ObjectChange, ...] = ()
+    objects: ReplacedObjects = field(default_factory=ReplacedObjects)
+    unsized: tuple[str, ...] = ()
+    down: tuple[str, ...] = ()
+    scaled: tuple[str, ...] = ()
+    overridden: tuple[str, ...] = ()
+    failures: tuple[DeployFailure, ...] = ()
+    rollback_changes: tuple[ObjectChange, ...] | None = None
+    message: str = ""
+    warnings: tuple[str, ...] = ()
+    superseded_by: int = 0
+
+    @property
+    def id(self) -> str:
+        return make_deploy_id(self.stack, self.number)
+
+    @property
+    def has_deferred_changes(self) -> bool:
+        """Whether it has yet to delete old services, or to move their ports and domains."""
+        return self.status is StackDeployStatus.APPLYING and any(each.is_deferred for each in self.changes)
+
+    @property
+    def changes_nothing(self) -> bool:
+        return all(each.change in ("none", "start") for each in self.changes)
+
+
+def make_deploy_id(stack: str, number: int) -> str:
+    return f"{stack}/{number}"

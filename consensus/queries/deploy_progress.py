@@ -1,0 +1,238 @@
+"""What the services of an open stack deploy are doing. The leader decides by it, and users watch it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS
+from consensus.model.job import Job
+from consensus.model.namespace import short
+from consensus.model.run import JobRunStatus
+from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
+from consensus.model.strategy import RollingUpdate
+from consensus.model.task import Task, TaskState
+from consensus.queries.deadline import find_deadline_s, find_patience_s
+from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended
+from consensus.queries.first_start import choose_watch_s
+from consensus.queries.followed_apps import awaits_restart
+from consensus.queries.progress import find_serving_since_s
+from consensus.queries.stack_deploys import find_row, is_migration, list_replicas, was_one_shot
+from consensus.store import lookups
+from consensus.store.state import State
+
+PROOF_S, PROOF_AFTER_RESTART_S = 3.0, 10.0
+"""How long a container without a health check, and a restarted one, must run until it counts as started. Programs that
+fail mostly exit at once. After a run of ten seconds, the pauses between restarts begin with the shortest one again."""
+ServiceState = Literal["waiting", "paused", "ready", "failed"]
+
+
+class ServiceProgress(Struct, frozen=True, kw_only=True):
+    """An app or job of a deploy.
+
+    Attributes:
+        ready: how many of the `wanted` replicas serve or have completed.
+        culprits: the tasks whose logs explain a failure.
+        due_at_s: when time alone changes `state`, in Unix seconds.
+    """
+
+    kind: str = "app"
+    name: str
+    state: ServiceState = "waiting"
+    ready: int = 0
+    wanted: int = 0
+    message: str = ""
+    deployment_id: str = ""
+    culprits: tuple[Task, ...] = ()
+    due_at_s: float = math.inf
+
+
+class _Clock(Struct, frozen=True):
+    """Unix seconds.
+
+    Attributes:
+        watch_s: the daemon's `deploy_watch`.
+        calm_since_s: when the deploy's last rollout or migration ended; infinity while one goes on. Until then, a
+            service may fail only because its database is being replaced.
+    """
+
+    now_s: float
+    watch_s: float
+    calm_since_s: float
+
+
+def observe_services(state: State, row: StackDeploy, now_s: float, watch_s: float) -> list[ServiceProgress]:
+    """Return the progress of the services that the deploy's present stage waits for."""
+    changes = [each for each in _list_watched(state, row) if each.name not in row.overridden]
+    apps = [
+        (each, app) for each in changes if each.kind == "app" and (app := find_row(state, "apps", row.stack, each.name))
+    ]
+    jobs = [job for each in changes if each.kind == "job" and (job := find_row(state, "jobs", row.stack, each.name))]
+    clock = _Clock(now_s, watch_s, max([row.step_at_s, *(_find_calm_s(state, app, each) for each, app in apps)]))
+    return [
+        *(_observe_app(state, row, change, app, clock) for change, app in apps),
+        *(found for job in jobs if (found := _observe_job(state, job))),
+    ]
+
+
+def _list_watched(state: State, row: StackDeploy) -> Iterator[ObjectChange]:
+    if row.status in (StackDeployStatus.APPLYING, StackDeployStatus.FINISHING):
+        yield from (each for each in row.changes if each.change != "delete")
+    elif row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is not None:
+        # All services, because the deploy may have broken one that it did not change.
+        restored = {each.name: each for each in row.rollback_changes if each.kind == "app"}
+        for key in state.find(lookups.APPS_BY_STACK, row.stack):
+            if (name := short(key)) not in row.down and not was_one_shot(state, state.apps[key]):
+                yield restored.get(name) or ObjectChange(kind="app", name=name, change="none")
+
+
+def _find_calm_s(state: State, app: App, change: ObjectChange) -> float:
+    rollout = state.deployments.get(change.deployment_id)
+    if rollout is not None:
+        return math.inf if rollout.status is DeploymentStatus.IN_PROGRESS else rollout.completed_at_s or 0.0
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted] if is_migration(state, app) else []
+    if any(task.node_id is not None and not has_ended(task) for task in tasks):
+        return math.inf
+    return max((task.status.finished_at_s or 0.0 for task in tasks), default=0.0)
+
+
+def _observe_job(state: State, job: Job) -> ServiceProgress | None:
+    """Return the progress of a job without a schedule, such as a migration; None for other jobs."""
+    runs = [] if job.spec.schedule else state.list_runs(job.name)
+    if not runs:
+        return None
+    run = runs[-1]
+    seen = ServiceProgress(kind="job", name=short(job.name), ready=len(run.completed), wanted=run.policy.completions)
+    if run.status is JobRunStatus.RUNNING:
+        return replace(seen, message=run.message or "running")
+    if run.status is JobRunStatus.SUCCEEDED:
+        return replace(seen, state="ready", message="completed")
+    attempts = [task for task in state.list_run_tasks(run) if task.status.state is TaskState.FAILED]
+    return replace(seen, state="failed", message=run.message or run.status.value, culprits=tuple(attempts[-1:]))
+
+
+def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App, clock: _Clock) -> ServiceProgress:
+    tasks = [task for task in state.list_app_tasks(app.name) if not state.is_on_standby(task)]
+    replicas = [task for task in tasks if task.wanted]
+    migrates = is_migration(state, app)
+    working = [task for task in replicas if task.has_completed or (not migrates and _serves(state, task))]
+    current = [] if awaits_restart(state, app) else [task for task in working if not state.is_outdated(task)]
+    seen = ServiceProgress(
+        name=change.name, ready=len(current), wanted=app.spec.replicas, deployment_id=change.deployment_id
+    )
+    own, running = state.deployments.get(change.deployment_id), state.find_deployment(app)
+    if own is not None and own.status is not DeploymentStatus.COMPLETED:
+        ready = sum(task.revision in own.new_revisions for task in current)
+        return _observe_rollout(row, own, replace(seen, ready=ready, wanted=own.replicas))
+    if running is not None:
+        # A user's canary or A/B test from before the deploy may take days.
+        is_trial = not running.reason and running.status is not DeploymentStatus.ROLLING_BACK
+        if not (is_trial and working):
+            verdict: ServiceState = "paused" if running.status is DeploymentStatus.PAUSED else "waiting"
+            return replace(seen, state=verdict, message=running.message, deployment_id=running.id)
+        return replace(seen, state="ready", message="running")
+    if ended := app.spec.replicas and find_failed_dependency(state, app.name, app.revision):
+        return replace(seen, state="failed", message=describe_failed_dependency(ended), culprits=(ended,))
+    if lost := [task for task in replicas if _is_lost(task, app.spec, clock, migrates=migrates)]:
+        return replace(seen, state="failed", message=_explain(lost), culprits=tuple(lost))
+    # A lost node never confirms that its containers have stopped.
+    stopping = [task for task in tasks if not task.wanted and _is_on_live_node(state, task)]
+    has_no_node = app.spec.is_global and not app.spec.replicas and app.name not in state.stopped_apps
+    if len(current) == len(replicas) == app.spec.replicas and not (stopping or has_no_node):
+        watch_s = 0.0 if own is not None else choose_watch_s(app, clock.watch_s)
+        proven_at_s = max((_find_proven_at_s(task, app.spec, watch_s, clock.now_s) for task in current), default=0.0)
+        if clock.now_s < proven_at_s:
+            return replace(seen, message="starting", due_at_s=proven_at_s)
+        word = "stopped" if not current else "completed" if all(task.has_completed for task in current) else "running"
+        return replace(seen, state="ready", message=word)
+    unready = [task for task in replicas if task not in working]
+    doing = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
+    seen = replace(seen, message=_explain(unready) or ("no node fits" if has_no_node else doing))
+    return seen if stopping else _apply_deadline(state, app, unready, seen, clock)
+
+
+def _observe_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgress) -> ServiceProgress:
+    if rollout.status is DeploymentStatus.IN_PROGRESS:
+        return replace(seen, message=rollout.message or "updating")
+    # Nobody watches a push, so nobody would decide about its paused rollout.
+    if rollout.status is DeploymentStatus.PAUSED and not row.source.run_id:
+        return replace(seen, state="paused", message=rollout.message)
+    return replace(seen, state="failed", message=rollout.message)
+
+
+def _apply_deadline(
+    state: State, app: App, unready: Sequence[Task], seen: ServiceProgress, clock: _Clock
+) -> ServiceProgress:
+    """Fail an app that makes no progress, by the same rule as a rollout."""
+    if clock.calm_since_s == math.inf or any(_is_excused(state, task) for task in unready):
+        return seen
+    strategy, replicas = app.spec.update_strategy or RollingUpdate(), list_replicas(state, app)
+    deadline_s = find_deadline_s(
+        state, app, app.revision, strategy, tasks=replicas, since_s=clock.calm_since_s, wall_s=clock.now_s
+    )
+    if clock.now_s < deadline_s:
+        settled_s = clock.calm_since_s + LOOPS_FOR_S
+        return replace(seen, due_at_s=min(deadline_s, settled_s if clock.now_s < settled_s else math.inf))
+    message = f"no progress for {find_patience_s(state, app, strategy):g} s: {seen.message}"
+    return replace(seen, state="failed", message=message, culprits=tuple(unready))
+
+
+def _is_excused(state: State, task: Task) -> bool:
+    """Return whether a replica waits for something that has its own deadline, or pulls its image."""
+    is_preparing = task.status.state < TaskState.RUNNING and not task.status.unexpected_restarts
+    return task.wait is not None or (is_preparing and _is_on_live_node(state, task))
+
+
+def _serves(state: State, task: Task) -> bool:
+    return (state.serves(task) and not task.status.keeps_crashing) or task.is_recycling
+
+
+def _is_on_live_node(state: State, task: Task) -> bool:
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.holds_tasks
+
+
+def _is_lost(task: Task, spec: AppSpec, clock: _Clock, *, migrates: bool) -> bool:
+    """Return whether waiting for a replica does not help."""
+    status = task.status
+    if task.has_completed or task.is_recycling:
+        return False
+    if status.final or (status.state is TaskState.FAILED and spec.restart.policy == "no"):
+        return True
+    if migrates:
+        # Only the exit code of its last attempt tells whether a migration has worked.
+        return has_ended(task)
+    if status.has_wrong_port and not status.serves:
+        return True
+    has_crashed = status.state is TaskState.FAILED or status.keeps_crashing
+    if not has_crashed or clock.calm_since_s == math.inf:
+        return False
+    if status.unexpected_restarts >= (spec.restart.max_attempts or MOST_RESTARTS):
+        return True
+    # Earlier crashes may have had a cause that the deploy has removed.
+    settled_s = max(clock.calm_since_s, task.created_at_s) + LOOPS_FOR_S
+    if status.started_at_s is None:
+        return clock.now_s >= settled_s
+    return status.unexpected_restarts >= LOOPS_FROM and status.started_at_s >= settled_s
+
+
+def _find_proven_at_s(task: Task, spec: AppSpec, watch_s: float, now_s: float) -> float:
+    """Return when a replica will have run long enough to count as started."""
+    if task.has_completed:
+        return 0.0
+    status = task.status
+    proof_s = PROOF_AFTER_RESTART_S if status.unexpected_restarts else 0.0 if spec.is_checked else PROOF_S
+    # A clean exit does not reset the time since which it serves.
+    since_s = min(find_serving_since_s(task, now_s), max(status.started_at_s or math.inf, task.created_at_s))
+    return since_s + max(proof_s, watch_s)
+
+
+def _explain(tasks: Sequence[Task]) -> str:
+    return "; ".join(sorted({text for task in tasks if (text := task.message or task.placement_message)})[:3])

@@ -1,0 +1,73 @@
+"""Finds the deploys of a stack, and what they refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import JobSpec
+from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.task import Task
+from consensus.queries.endings import must_complete
+from consensus.queries.namespaces import map_namespaces
+from consensus.store import lookups
+from consensus.store.names import find_key
+from consensus.store.state import State
+
+
+def list_deploys(state: State, stack: str) -> list[StackDeploy]:
+    """Return the retained deploys of a stack, the oldest first."""
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
+    return sorted(rows, key=lambda row: row.number)
+
+
+def find_newest_deploy(state: State, stack: str) -> StackDeploy | None:
+    rows = list_deploys(state, stack)
+    return rows[-1] if rows else None
+
+
+def find_open_deploy(state: State, stack: str) -> StackDeploy | None:
+    keys = state.get_members(lookups.OPEN_DEPLOYS, stack)
+    return next((state.stack_deploys[key] for key in keys), None)
+
+
+def find_checkpoint(state: State, row: StackDeploy) -> StackCheckpoint | None:
+    """Return the rollback target of a deploy; None if it has none, as a stack's first deploy."""
+    known = state.last_deploys.get(row.stack)
+    return known if known is not None and known.id == row.checkpoint else None
+
+
+def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:
+    """Yield the specs to which a stack can be rolled back. They have names instead of keys."""
+    for row in list_deploys(state, stack):
+        yield from filter(None, row.objects.apps.values())
+        yield from filter(None, row.objects.jobs.values())
+
+
+def find_row(state: State, table: str, stack: str, name: str) -> Any:
+    """Return the row of `table` with a bare name in the stack's namespace, or None."""
+    key = find_key(map_namespaces(state, table), stack, name)
+    return None if key is None else getattr(state, table)[key]
+
+
+def list_replicas(state: State, app: App) -> list[Task]:
+    return [task for task in state.list_app_tasks(app.name) if task.wanted]
+
+
+def is_down(state: State, app: App) -> bool:
+    replicas = list_replicas(state, app)
+    return bool(replicas) and not any(task.serving or task.has_completed for task in replicas)
+
+
+def is_migration(state: State, app: App) -> bool:
+    """Return whether other apps wait for this one to exit."""
+    return app.spec.restart.policy != "always" and must_complete(state, app)
+
+
+def was_one_shot(state: State, app: App) -> bool:
+    """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
+    last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
+    return must_complete(state, app) or (last is not None and last.one_shot)

@@ -1,0 +1,181 @@
+"""Decides the next step of a stack deploy: start, finish, succeed, roll back or fail.
+
+`hivemind.api_server.deploy_driver` executes the steps, since those that change apps need the API's admission.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from consensus.apply.stack_rollouts import find_step_blockers
+from consensus.commands import AdvanceStackDeploy
+from consensus.model.deployment import DeploymentStatus, FailedReplica
+from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.queries.deploy_progress import ServiceProgress, observe_services
+from consensus.queries.endings import is_stopped
+from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys
+from consensus.store.state import State
+
+MOST_FAILURES, MOST_REPLICAS = 5, 3
+_OUTCOMES = {DeploymentStatus.FAILED: "has failed", DeploymentStatus.PAUSED: "is paused"}
+
+
+class Step(enum.Enum):
+    """Changes of the stack's objects."""
+
+    START = enum.auto()
+    FINISH = enum.auto()
+    ROLL_BACK = enum.auto()
+
+
+class Wait(Struct, frozen=True):
+    """No step before `until_s` (Unix seconds) unless the state changes."""
+
+    until_s: float = math.inf
+
+
+Decision = Step | AdvanceStackDeploy | Wait
+
+
+def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
+    """Return the next step of an open deploy. `watch_s`: how long new replicas must keep running."""
+    if state.is_suspended(row.stack):
+        return Wait()
+    if row.status is StackDeployStatus.QUEUED:
+        return _when_unblocked(state, row, Step.START)
+    if row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None:
+        return _when_unblocked(state, row, Step.ROLL_BACK)
+    services = observe_services(state, row, now_s, watch_s)
+    failed = [each for each in services if each.state == "failed"]
+    open_ones = [each.due_at_s for each in services if each.state in ("waiting", "paused")]
+    wait = Wait(min(open_ones)) if open_ones else None
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        return _fail_rollback(state, row, failed) if failed else wait or _advance(row, StackDeployStatus.ROLLED_BACK)
+    if reason := _explain_interference(state, row):
+        return abandon(state, row, reason)
+    if failed:
+        return _handle_failures(state, row, failed, wait)
+    if wait is not None or (row.has_deferred_changes and row.mode == "staged"):
+        return wait or Wait()
+    if row.has_deferred_changes:
+        return _when_unblocked(state, row, Step.FINISH)
+    return _advance(row, StackDeployStatus.SUCCEEDED)
+
+
+def abandon(state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()) -> AdvanceStackDeploy:
+    """Return the command that rolls a deploy back if it is atomic and has a rollback target, or else ends it."""
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        message = f"{row.message}; {reason}. {_advise_repair(state, row)}"
+        return _advance(row, StackDeployStatus.FAILED, message, failures)
+    if _may_roll_back(state, row):
+        return _advance(row, StackDeployStatus.ROLLING_BACK, reason, failures)
+    if find_checkpoint(state, row) is not None:
+        reason += f"; `hivemind stack rollback {row.stack}` restores the previous version"
+    return _advance(row, StackDeployStatus.FAILED, reason, failures)
+
+
+def _advance(
+    row: StackDeploy,
+    status: StackDeployStatus,
+    message: str = "",
+    failures: Sequence[DeployFailure] = (),
+    aborts: tuple[str, ...] = (),
+) -> AdvanceStackDeploy:
+    return AdvanceStackDeploy(
+        stack=row.stack,
+        number=row.number,
+        version=row.version,
+        status=status,
+        message=message,
+        failures=tuple(failures),
+        aborts=aborts,
+    )
+
+
+def _when_unblocked(state: State, row: StackDeploy, step: Step) -> Decision:
+    blockers = find_step_blockers(state, row)
+    if blockers.aborts:
+        return _advance(row, row.status, aborts=blockers.aborts)
+    return Wait() if blockers else step
+
+
+def _may_roll_back(state: State, row: StackDeploy) -> bool:
+    return row.mode == "atomic" and find_checkpoint(state, row) is not None
+
+
+def _explain_interference(state: State, row: StackDeploy) -> str:
+    """Return why a manual change keeps the deploy from succeeding; "" if none does."""
+    for change in row.changes if row.scaled or row.overridden else ():
+        if change.kind != "app" or change.change == "delete" or change.name not in (*row.scaled, *row.overridden):
+            continue
+        app = find_row(state, "apps", row.stack, change.name)
+        if app is not None and not is_stopped(state, app):
+            continue
+        verb = "deleted" if app is None else "stopped"
+        if row.has_deferred_changes and (change.change == "create" or change.is_deferred):
+            return f"{change.name} was {verb} manually before it could replace the old services"
+        if app is not None and is_migration(state, app):
+            return f"the migration {change.name} was stopped manually"
+    return ""
+
+
+def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None) -> Decision:
+    failures = _record(state, failed)
+    reason, checkpoint = _describe(failures), find_checkpoint(state, row)
+    if checkpoint is None or row.mode != "atomic" or checkpoint.before.has_broken([each.name for each in failed]):
+        return abandon(state, row, reason, failures)
+    if wait is not None:
+        # A service that the deploy has changed may yet fail, too.
+        return wait
+    if row.has_deferred_changes:
+        return abandon(state, row, reason, failures)
+    message = f"{reason}; nothing was rolled back, because the deploy has not changed a working service that fails"
+    return _advance(row, StackDeployStatus.FAILED, message, failures)
+
+
+def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgress]) -> AdvanceStackDeploy:
+    failures = _record(state, failed)
+    apps = (find_row(state, "apps", row.stack, each.name) for each in failed)
+    is_down = any(not any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
+    outcome = (
+        "the previous version does not start either, so the site is down" if is_down else "the rollback has failed"
+    )
+    return abandon(state, row, f"{outcome}: {_describe(failures)}", failures)
+
+
+def _advise_repair(state: State, row: StackDeploy) -> str:
+    good = [each for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
+    retry = f", or try `hivemind stack rollback {row.stack} --to {good[-1].number}`" if good else ""
+    return (
+        f"Fix the cause and deploy again{retry}. If the new version has changed the data, restore that first:"
+        f" `hivemind volume snapshots VOLUME -n {row.stack}` lists the snapshots"
+    )
+
+
+def _record(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
+    """Return the first failures. The driver adds the log lines of replicas that have none yet."""
+    failures = []
+    for each in failed[:MOST_FAILURES]:
+        rollout = state.deployments.get(each.deployment_id)
+        if rollout is not None and rollout.status is not DeploymentStatus.COMPLETED:
+            message = f"the update of {each.name} {_OUTCOMES.get(rollout.status, 'was rolled back')}: {each.message}"
+            replicas = rollout.failed_replicas
+        else:
+            message = f"{'job ' if each.kind == 'job' else ''}{each.name} fails: {each.message}"
+            replicas = tuple(
+                FailedReplica(container_id=task.id, node_id=task.node_id, message=task.message)
+                for task in each.culprits[:MOST_REPLICAS]
+                if task.node_id is not None
+            )
+        failures.append(
+            DeployFailure(name=each.name, message=message, deployment_id=each.deployment_id, replicas=replicas)
+        )
+    return failures
+
+
+def _describe(failures: Sequence[DeployFailure]) -> str:
+    return "; ".join(each.message for each in failures)

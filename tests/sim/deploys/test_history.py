@@ -1,0 +1,100 @@
+"""The history of a stack's deploys, and the return to one of them."""
+
+from __future__ import annotations
+
+from consensus.apply.cluster_image import used_digests
+from consensus.model.user import Role
+from tests.sim.deploys.world import AFTER_MIGRATION, route, service
+
+
+async def roll_back(world, number, client=None):
+    return await (client or world.admin).send("POST", "/stacks/shop/revert", {"to": number})
+
+
+async def test_a_rollback_restores_a_retained_deploy_with_its_secret_and_its_files(clock, world):
+    async def deploy(version, services):
+        secrets = {"key": {"content": f"value {version}"}}
+        await world.deploy(services, compose={"secrets": secrets}, source={"file": f"# {version}"})
+
+    await deploy(1, {"api": service(1), "web": service(1, secrets=[{"source": "key"}], **route())})
+    for version in (2, 3):
+        await deploy(version, {"api": service(version), "front": service(version, **route())})
+    # No app has the first value any more, and it is older than the versions that a secret keeps.
+    for number in range(12):
+        assert (await world.admin.send("PUT", "/security/secrets/key?namespace=shop", {"value": f"v{number}"}))[
+            0
+        ] == 200
+    status, response = await roll_back(world, 1)
+    assert status == 200, response
+    assert world.app("front").spec.domains == {"shop.example.com"}
+    result = await world.wait(response["deploy"])
+    assert (result["status"], result["source"]["kind"], result["source"]["rollback_to"]) == ("succeeded", "rollback", 1)
+    assert world.serving() == {"api": {"1"}, "web": {"1"}}
+    assert (world.app("web").spec.secrets[0].used_version, world.app("web").spec.domains) == (1, {"shop.example.com"})
+    assert (await world.admin.get("/stacks/shop/file"))["file"] == "# 1"
+    listed = (await world.admin.get("/stacks/shop/deploys"))["deploys"]
+    assert [(each["number"], each["current"]) for each in listed] == [(4, True), (3, False), (2, False), (1, False)]
+
+
+async def test_a_rollback_does_not_run_an_old_migration(clock, world):
+    for version in (1, 2):
+        await world.deploy({"migrate": service(version, "migrate-5"), "web": service(version, **AFTER_MIGRATION)})
+    _, response = await roll_back(world, 1)
+    assert any(each.startswith("migrate has completed") for each in response["warnings"])
+    assert (await world.wait(3))["status"] == "succeeded"
+    assert (world.serving(), world.migrations) == ({"web": {"1"}}, {"1": 1, "2": 1})
+
+
+async def test_a_rollback_that_fails_is_rolled_back(clock, world):
+    await world.deploy({"web": service(1, **route())})
+    await world.deploy({"front": service(2, **route())}, prune=True)
+    world.also_broken.add("1")
+    await roll_back(world, 1)
+    assert (await world.wait(3))["status"] == "rolled_back"
+    assert world.serving() == {"front": {"2"}}
+
+
+async def test_a_rollback_has_the_permissions_of_its_caller(clock, world):
+    def mounting(version, **more):
+        return {"web": service(version), **more}
+
+    agent = service(1, privileged=True, secrets=[{"source": "script"}])
+    await world.deploy(mounting(1, agent=agent), compose={"secrets": {"script": {"content": "safe"}}})
+    for version in (2, 3):
+        await world.deploy(mounting(version))
+    operator = await world.add_user("olga", Role.OPERATOR)
+    assert (await roll_back(world, 1, operator))[0] == 403
+    # The admin's rollback must not give a privileged service what an operator has written.
+    assert (await operator.send("DELETE", "/security/secrets/script?namespace=shop"))[0] == 200
+    replacement = {"name": "script", "namespace": "shop", "value": "other"}
+    assert (await operator.send("POST", "/security/secrets/create", replacement))[0] == 201
+    status, error = await roll_back(world, 1)
+    assert (status, "--approve 1" in error["message"], world.versions()) == (403, True, {"web": "3"})
+
+
+async def test_the_history_keeps_ten_deploys_with_their_images_and_the_last_good_one(clock, world):
+    digest = "sha256:" + "a" * 64
+    await world.deploy({"api": service(1), "old": service(1, f"good:1@{digest}")})
+    await world.deploy({"api": service(2)})
+    for _ in range(10):
+        await world.deploy({"api": service(2)})
+    assert [row.number for row in world.history] == [1, 2, *range(5, 13)]
+    assert ("shop", digest) in used_digests(world.fsm.state, ["shop"])
+    for version in range(13, 25):
+        await world.deploy({"api": service(version, "broken")})
+    assert [row.number for row in world.history] == [12, *range(16, 25)]
+    assert ("shop", digest) not in used_digests(world.fsm.state, ["shop"])
+    status, error = await roll_back(world, 1)
+    assert (status, error["message"].startswith("to: expected a retained deploy of stack 'shop' (12, 16")) == (
+        404,
+        True,
+    )
+
+
+async def test_the_history_outlasts_a_rename_of_the_only_service_and_ends_with_the_stack(clock, world):
+    await world.deploy({"web": service(1)})
+    await world.deploy({"front": service(2)}, atomic=False, prune=True)
+    assert [row.number for row in world.history] == [1, 2]
+    await world.submit({"front": service(3, "slow-100")})
+    assert (await world.admin.send("DELETE", "/stacks/shop"))[0] == 200
+    assert world.history == []
