@@ -69,6 +69,11 @@ class DirectoryStore:
         with self._store_errors():
             await trio.to_thread.run_sync((self._folder / name).unlink)
 
+    async def remove_many(self, names: Sequence[str]) -> None:
+        with self._store_errors():
+            for name in names:
+                await trio.Path(self._folder / name).unlink(missing_ok=True)
+
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         with self._store_errors():

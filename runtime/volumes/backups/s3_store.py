@@ -31,6 +31,7 @@ READ_TIMEOUT_S = 60
 ATTEMPTS = 4
 ABORT_TIMEOUT_S = 15.0
 MAX_PARTS = 10_000
+_MAX_DELETED_KEYS = 1000
 _MAX_OBJECT_BYTES = 5 << 40
 _MIB = 1 << 20
 MIN_PART_BYTES = 16 * _MIB
@@ -66,6 +67,12 @@ def _service_descriptions() -> Any:
 def _md5(data: bytes) -> str:
     """The Content-MD5 header (RFC 1864). Buckets with Object Lock require a checksum; all stores support this one."""
     return b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
+
+
+def _add_md5(request: Any, **_: Any) -> None:
+    """botocore sends only a CRC with DeleteObjects, and many stores still require Content-MD5."""
+    del request.headers["Content-MD5"]
+    request.headers["Content-MD5"] = _md5(request.body)
 
 
 class S3Store:
@@ -208,6 +215,28 @@ class S3Store:
     async def remove(self, name: str) -> None:
         await self._in_thread(lambda: self._client().delete_object(Bucket=self._target.bucket, Key=self._prefix + name))
 
+    async def remove_many(self, names: Sequence[str]) -> None:
+        for start in range(0, len(names), _MAX_DELETED_KEYS):
+            batch = names[start : start + _MAX_DELETED_KEYS]
+            if not await self._in_thread(self._remove_batch, batch):
+                for name in batch:
+                    await self.remove(name)
+
+    def _remove_batch(self, names: Sequence[str]) -> bool:
+        """Return False if the store rejects the request. Not all implement it, and their errors differ."""
+        from botocore.exceptions import ClientError
+
+        keys = {"Objects": [{"Key": self._prefix + name} for name in names], "Quiet": True}
+        try:
+            response = self._client().delete_objects(Bucket=self._target.bucket, Delete=keys)
+        except ClientError as error:
+            log.info("batch_deletion_rejected", bucket=self._target.bucket, reason=str(error))
+            return False
+        if failed := next((each for each in response.get("Errors", ()) if each.get("Code") != "NoSuchKey"), None):
+            reason = f"{failed.get('Code', '?')}: {failed.get('Message', '')}"
+            raise StoreError(f"{self._where}: {failed.get('Key')!r} was not deleted: {reason}")
+        return True
+
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         key = self._prefix + name
@@ -274,6 +303,7 @@ class S3Store:
                 )
             except ValueError as error:
                 raise StoreError(f"the target's endpoint or region cannot be used: {error}") from error
+            client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
             if self._resolve is not None:
                 pin_addresses(client, self._resolve)
             self._cached_client = client

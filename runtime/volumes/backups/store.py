@@ -33,6 +33,10 @@ class BackupStore(Protocol):
 
     async def remove(self, name: str) -> None: ...
 
+    async def remove_many(self, names: Sequence[str]) -> None:
+        """Remove objects with as few requests as possible. Those that do not exist are skipped."""
+        ...
+
     def read(self, name: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         """The contents of a backup, in pieces. Entering the context raises StoreError if the backup does not exist."""
         ...

@@ -25,6 +25,8 @@ class StrictStore:
         self._open: dict[str, str] = {}
         self._sizes: dict[str, dict[int, int]] = {}
         self.may_list_uploads = True
+        self.deletes_batches = True
+        self.deletions = 0
         self.parts: list[int] = []
         self.url = ""
         self.path_error = ""
@@ -57,6 +59,14 @@ class StrictStore:
             if upload:
                 self._sizes.setdefault(upload, {})[int(query["partNumber"])] = len(body)
                 self.parts.append(len(body))
+        self.deletions += method == "DELETE" or "delete" in query
+        if "delete" in query and not self.deletes_batches:
+            return 501, "NotImplemented", "A header or query you provided requested a function that is not implemented."
+        if (
+            "delete" in query
+            and environ.get("HTTP_CONTENT_MD5") != base64.b64encode(hashlib.md5(body).digest()).decode()
+        ):
+            return 400, "MissingContentMD5", "Missing required header for this request: Content-Md5."
         if method == "POST" and upload:
             *sizes, last = [size for _, size in sorted(self._sizes[upload].items())]
             if len({*sizes}) > 1 or any(last > size for size in sizes):

@@ -367,6 +367,21 @@ def strict_s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[StrictStore]:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("has_batches", "requests"), [(True, 2), (False, 6)])
+async def test_many_objects_are_deleted_in_batches_where_the_store_can(
+    strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch, has_batches: bool, requests: int
+) -> None:
+    monkeypatch.setattr(s3_store, "_MAX_DELETED_KEYS", 2)
+    strict_s3.deletes_batches = has_batches
+    store = S3Store(S3Target(bucket="batches", endpoint=strict_s3.url, access_key_id="id"), "secret", "nightly")
+    await store._in_thread(lambda: store._client().create_bucket(Bucket="batches"))
+    for name in "abcd":
+        await store._in_thread(store._put, f"nightly/{name}", b"")
+    await store.remove_many(["a", "b", "missing", "d"])
+    assert ([each.name for each in await store.stored()], strict_s3.deletions) == (["c"], requests)
+
+
+@pytest.mark.slow
 async def test_stores_with_stricter_rules_than_moto(
     node: Node, strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
