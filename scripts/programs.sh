@@ -56,6 +56,7 @@ full sops go-sops=3.13 sops
 full postgres18 postgresql=18 postgres
 soak postgres14 postgresql=14 postgres
 soak traefik traefik=3.7
+soak garage garage=2.2
 soak compose docker-compose=5.5
 '
 

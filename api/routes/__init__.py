@@ -24,6 +24,7 @@ databases.py         databases: their protection, restores to a point in time, a
 survival.py          what stops if a machine dies
 volume_undo.py       what replacing a volume's data would lose, and the way back
 stored_dumps.py      loads a schedule's dumps in an app
+archive_reach.py     says when a WAL archive has later commits than a restored backup
 kept_copies.py       copies of volumes' data that are not in use
 domains.py           domains; certificates.py: their certificates
 addresses.py         floating addresses; address_checks.py: whether a new one is free

@@ -25,18 +25,20 @@ from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolum
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import image_problems
-from consensus.model.database import Database, DataFacts, ServerImage, guess_major
+from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, ServerImage, guess_major
 from consensus.model.health_check import HealthCheck
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Name, in_command, short
 from consensus.model.volume import Volume
+from consensus.queries.copy_records import describe_absent, find_live_copy
 from consensus.queries.databases import apply_server_image, explain_upgrading, list_archiving_schedules
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.queries.undo import describe_keeping
 from consensus.rights.access import Access, Need
 from consensus.store.names import find_or_make_key
 from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
+from runtime.volumes.backups.names import parse_name
 
 _RESTORED_PATH = "/restored"
 _LONGEST_NAME = 63
@@ -53,19 +55,28 @@ class RestoreRangeView(Struct, frozen=True, kw_only=True):
     Attributes:
         is_present: whether they belong to the data that the database has now. Others are from before a restore or an
             upgrade, or from another cluster.
+        history: the id of one unbroken past of the data. Each restore, upgrade and new database begins another one.
+        is_latest: whether a restore to ``latest`` takes this range. None has it if the history must be named.
+        cluster_id, node_id: where the server ran at the history's last base backup; null if that is not known.
+        size_bytes: of its databases at that time.
     """
 
     schedule: str
     first: str
     last: str
     is_present: bool
+    history: str = ""
+    is_latest: bool = False
+    cluster_id: str | None = None
+    node_id: str | None = None
+    size_bytes: int | None = None
 
 
 class RestoreRangesAnswer(Struct, frozen=True, kw_only=True):
     """What the archives of a database can restore, oldest first.
 
     Attributes:
-        problems: why the targets of some schedules could not be read.
+        problems: why the targets of some schedules could not be read, and which times a passphrase does not open.
     """
 
     name: str
@@ -79,6 +90,9 @@ class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         to: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then.
+            ``latest`` is the end of the archive.
+        history: that of a range; by default the one with the newest real data, and not that of a new, empty database.
+        node: gets the data if the database's node is lost; by default any.
         replace: whether the live database gets that data. By default a new app and a new volume get it.
         new_name: of these two; by default the database's with ``-restored``.
         schedule: the backup schedule whose target is read; by default any that has the time.
@@ -90,6 +104,8 @@ class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
     new_name: Name | None = None
     schedule: str | None = None
     dry_run: bool = False
+    history: Annotated[str, Meta(pattern=r"^[0-9a-f]{8}$")] | None = None
+    node: str | None = None
 
 
 class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
@@ -98,6 +114,7 @@ class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the app that has the data, in `volume`.
         backup: the base backup on which the WAL was replayed.
+        warnings: about damaged backups that were passed over, and about other data that may have been meant.
     """
 
     name: str
@@ -107,6 +124,8 @@ class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
     schedule: str
     backup: str
     message: str
+    history: str = ""
+    warnings: list[str] = []
 
 
 class DatabaseUpgradeBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -152,14 +171,14 @@ def _find_database(call: Call) -> tuple[Database, DataFacts]:
     return database, database.data
 
 
-def _choose_reader(call: Call, database: Database, data: DataFacts) -> str:
+def _choose_reader(call: Call, database: Database, data: DataFacts, requested: str | None = None) -> str:
     """Return the node that reads the archives. Raises Conflict if there are none."""
     if not list_archiving_schedules(call.state, data):
         raise Conflict(
             f"database {short(database.app)!r} has no archive, because volume {short(data.volume)!r} has no backup"
             " schedule of its files: see `hivemind help postgres-recovery`"
         )
-    return choose_data_node(call, call.state.volumes[data.volume], None)
+    return choose_data_node(call, call.state.volumes[data.volume], requested)
 
 
 async def list_restore_ranges(call: Call) -> Response:
@@ -175,6 +194,11 @@ async def list_restore_ranges(call: Call) -> Response:
                 first=format_utc(each.first_s),
                 last=format_utc(each.last_s),
                 is_present=each.is_present,
+                history=each.history,
+                is_latest=each.is_latest,
+                cluster_id=each.cluster or None,
+                node_id=each.node or None,
+                size_bytes=each.size_bytes,
             )
             for each in found.ranges
         ]
@@ -190,19 +214,31 @@ async def restore_database(call: Call) -> Response:
     """
     body = await call.decode_body(DatabaseRestoreBody)
     database, data = _find_database(call)
-    at_s = _read_time(call, body.to)
+    at_s = None if body.to == "latest" else _read_time(call, body.to)
     if body.replace and body.new_name is not None:
         raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
     if body.replace and (upgrading := explain_upgrading(call.state, database.app)):
         raise Conflict(upgrading)
-    spec, node_id = call.state.apps[database.app].spec, _choose_reader(call, database, data)
+    spec, node_id = call.state.apps[database.app].spec, _choose_reader(call, database, data, body.node)
     name = (
         short(database.app) if body.replace else body.new_name or f"{short(database.app)[: _LONGEST_NAME - 9]}-restored"
     )
     volume = data.volume if body.replace else await _prepare_beside(call, spec, name)
     schedule = "" if body.schedule is None else find_schedule(call, body.schedule).name
-    request = RestoreRequest(app=database.app, at_s=at_s, into=volume, schedule=schedule, dry_run=body.dry_run)
+    request = RestoreRequest(
+        app=database.app,
+        at_s=at_s,
+        into=volume,
+        history=body.history or "",
+        replaces=body.replace,
+        schedule=schedule,
+        dry_run=body.dry_run,
+    )
     restored = await call.deps.nodes.call(node_id, RESTORE, request)
+    if body.history not in (None, restored.history):
+        raise Conflict(f"history: node {node_id} cannot select one, because it runs an earlier version")
+    warnings = [*restored.warnings, *(_warn_of_later_backups(call, data, restored) if at_s is None else ())]
+    at_s = restored.until_s if at_s is None else at_s
     when = f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
     if body.dry_run:
         message = _describe_plan(call, name, data, restored, when, replaces=body.replace)
@@ -225,16 +261,31 @@ async def restore_database(call: Call) -> Response:
         restored_to=format_utc(at_s),
         schedule=short(restored.schedule),
         backup=restored.backup,
-        message=message,
+        history=restored.history,
+        message=f"{message}. The restored data is from {restored.origin}" if restored.origin else message,
+        warnings=warnings,
     )
     return Response(answer)
+
+
+def _warn_of_later_backups(call: Call, data: DataFacts, restored: Restored) -> list[str]:
+    """An archive that has been failing ends before the dumps and the backups that have gone on."""
+    base = parse_name(restored.backup)
+    line = None if base is None else base.line
+    return [
+        f"the archive ends before the last backup of schedule {short(each.name)}, of {format_utc(good.started_at_s)}"
+        for each in call.state.list_backup_schedules(data.volume)
+        if (good := each.last_good) is not None and good.started_at_s > restored.until_s + 2 * ARCHIVE_PERIOD_S
+        # Otherwise the backup is of other data, such as that of a new, empty database.
+        if (name := parse_name(good.stored)) is not None and name.line == line
+    ]
 
 
 def _read_time(call: Call, text: str) -> float:
     try:
         at_s = parse_time(text)
     except ValueError as error:
-        raise InvalidRequest(f"to: {error}") from None
+        raise InvalidRequest(f"to: {error}; 'latest' is the end of the archive") from None
     # The last second of a range may end a moment from now.
     if not 0 <= at_s <= call.now_s + 1:
         raise InvalidRequest(f"to: expected a time in the past, got {text!r}; it is {format_utc(call.now_s)}")
@@ -281,8 +332,19 @@ def _describe_plan(call: Call, name: str, data: DataFacts, restored: Restored, w
     image = "" if restored.image is None else f", with {restored.image.image}"
     if not replaces:
         return f"A new app {name} would get the data of {when}{image}"
-    keeping = describe_keeping(call.state, call.state.volumes[data.volume])
-    return f"Database {name} loses all commits after {when}, and restarts{image}. Its present data is kept {keeping}"
+    kept = _describe_kept(call, data, "Its present data")
+    return f"Database {name} loses all commits after {when}, and restarts{image}{kept}"
+
+
+def _describe_kept(call: Call, data: DataFacts, subject: str) -> str:
+    """Return a further sentence about the data that a restore replaces; "" if the volume has none."""
+    volume = call.state.volumes[data.volume]
+    live = find_live_copy(call.state, volume.name, volume.node_id)
+    if live is None or live.status != "present":
+        return ""
+    if absent := describe_absent(call.state, volume):
+        return f". {absent.removesuffix('.')}"
+    return f". {subject} is kept {describe_keeping(call.state, volume)}"
 
 
 async def _replace_data(
@@ -296,9 +358,9 @@ async def _replace_data(
         cause=f"the restore to {when}",
         image=restored.image,
     )
+    kept = _describe_kept(call, data, "The data from before")
     await call.propose(command)
-    keeping = describe_keeping(call.state, call.state.volumes[data.volume])
-    return f"Database {short(database.app)} restarts with the data of {when}. The data from before is kept {keeping}"
+    return f"Database {short(database.app)} restarts with the data of {when}{kept}"
 
 
 async def upgrade_database(call: Call) -> Response:

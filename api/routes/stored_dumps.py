@@ -9,6 +9,7 @@ from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.queries.dumps import map_apps
+from consensus.queries.recovery import mention_archive
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.names import list_candidates, parse_name
 from runtime.volumes.gateway import RESTORE_DUMP, STORED
@@ -47,10 +48,8 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
     return candidates[0].name
 
 
-async def restore_dump(
-    call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None, require_undo: bool
-) -> tuple[str, LoadedDump]:
-    """Load a dump in the app that mounts `volume`. Returns the dump's name and size. Raises ApiError, VolumeError."""
+def require_loader(call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None) -> str:
+    """Return the app that mounts `volume`, and may load the schedule's dumps on that node. Raises ApiError."""
     if spec.dump is None:
         raise Conflict(f"{backup} is a dump: give schedule {short(spec.name)!r} the commands that load it first")
     authorise_schedule(call.state, call.identity, spec)
@@ -60,12 +59,19 @@ async def restore_dump(
         raise Conflict(f"a dump is loaded by a running app, and no app {app!r} mounts volume {short(volume.name)!r}")
     authorise_commands(call.state, call.identity, volume.name, app)
     if node_id != volume.node_id:
+        archive = mention_archive(call.state, volume)
         raise Conflict(
             f"a dump is loaded by a running app: start {app!r} first. If the volume's data is lost, give it an empty"
-            f" one with `hivemind volume reset {short(volume.name)} -n {volume.namespace}`"
+            f" one with `hivemind volume reset {short(volume.name)} -n {volume.namespace}`{archive and f'. {archive}'}"
         )
-    backup = backup or await choose_backup(call, spec, node_id)
+    return app
+
+
+async def restore_dump(
+    call: Call, spec: BackupSpec, volume: Volume, app: str, backup: str, require_undo: bool
+) -> LoadedDump:
+    """Load a dump in the app from `require_loader`. Raises VolumeError."""
     request = RestoreDumpRequest(
         schedule=spec.name, backup=backup, volume=volume.name, app=app, require_undo=require_undo
     )
-    return backup, await call.deps.nodes.call(node_id, RESTORE_DUMP, request)
+    return await call.deps.nodes.call(str(volume.node_id), RESTORE_DUMP, request)

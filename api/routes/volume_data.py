@@ -22,7 +22,8 @@ from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.stored_dumps import choose_backup, is_dump, restore_dump
+from api.routes.archive_reach import describe_archive_reach
+from api.routes.stored_dumps import choose_backup, is_dump, require_loader, restore_dump
 from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
 from api.views.volume import VolumeItem, users_by_volume, volume_item
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
@@ -39,6 +40,7 @@ from consensus.queries.copy_records import (
     records_copies,
 )
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.recovery import mention_archive
 from consensus.queries.undo import can_undo, describe_keeping
 from consensus.rights.access import Access
 from consensus.store import lookups
@@ -253,19 +255,37 @@ async def restore_stored(call: Call) -> Response:
     volume, body = find_local(call), await call.decode_body(RestoreBody)
     schedule = find_schedule(call, body.schedule)
     node_id, backup = choose_data_node(call, volume, body.node), body.backup
+    describe_reach = partial(describe_archive_reach, call, volume, schedule.spec, node_id=node_id)
     if is_dump(schedule.spec, backup):
-        backup, loaded = await restore_dump(call, schedule.spec, volume, node_id, backup, bool(body.require_undo))
-        return _done(call, volume.name, node_id, loaded, f"Dump {backup} restored. {loaded.remark}".removesuffix(". "))
+        app = require_loader(call, schedule.spec, volume, node_id, backup)
+        backup = backup or await choose_backup(call, schedule.spec, node_id)
+        reach = await describe_reach(backup)
+        loaded = await restore_dump(call, schedule.spec, volume, app, backup, bool(body.require_undo))
+        return _done(call, volume.name, node_id, loaded, _join(f"Dump {backup} restored", loaded.remark, reach))
     _refuse_users(call, volume, node_id)
     backup = backup or await choose_backup(call, schedule.spec, node_id)
     fill = partial(
         call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(schedule.name, backup, volume.name)
     )
-    return await _restored(call, volume, node_id, fill, f"Volume restored from {backup}", f"the restore of {backup}")
+    message, cause = f"Volume restored from {backup}", f"the restore of {backup}"
+    return await _restored(call, volume, node_id, fill, message, cause, remark=await describe_reach(backup))
+
+
+def _join(*sentences: str) -> str:
+    """Join sentences that may lack their full stops. Empty ones are left out."""
+    *earlier, last = filter(None, sentences)
+    return ". ".join([*(each.removesuffix(".") for each in earlier), last])
 
 
 async def _restored(
-    call: Call, volume: Volume, node_id: str, fill: Callable[[], Awaitable[ArrivedData]], message: str, cause: str
+    call: Call,
+    volume: Volume,
+    node_id: str,
+    fill: Callable[[], Awaitable[ArrivedData]],
+    message: str,
+    cause: str,
+    *,
+    remark: str = "",
 ) -> Response:
     """Fill a new copy, and make it the volume's. `cause` is that of `Undo`."""
     note, before = describe_absent(call.state, volume), call.state.kept_copies
@@ -282,15 +302,15 @@ async def _restored(
             await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
         note = f"The data from before is kept {describe_keeping(call.state, volume)}"
-    return _done(call, volume.name, node_id, done, f"{message}. {note}" if note else message)
+    return _done(call, volume.name, node_id, done, _join(message, note, remark))
 
 
 async def reset_volume(call: Call) -> Response:
     """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
     volume = find_local(call)
-    note = describe_absent(call.state, volume)
+    message = _join("Volume starts empty.", describe_absent(call.state, volume), mention_archive(call.state, volume))
     await call.propose(ResetVolume(volume.name))
-    return Response(Message(name=short(volume.name), message=f"Volume starts empty. {note}".strip()))
+    return Response(Message(name=short(volume.name), message=message))
 
 
 def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:

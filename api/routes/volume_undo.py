@@ -10,6 +10,7 @@ from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
+from api.routes.archive_reach import describe_archive_reach
 from api.routes.stored_dumps import choose_backup, is_dump
 from api.routes.volume_data import choose_data_node, find_local, find_schedule, find_snapshot
 from consensus.commands import UndoVolume
@@ -19,6 +20,7 @@ from consensus.model.namespace import short
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_absent, find_live_copy, list_active_users, records_copies
+from consensus.queries.recovery import mention_archive
 from consensus.queries.undo import can_undo, describe_keeping, find_undo, get_undo_s
 from consensus.rights.access import Access
 from runtime.volumes.backups.names import parse_name
@@ -59,13 +61,17 @@ class ReplacementAnswer(Struct, frozen=True, kw_only=True):
 
 
 class _Source(Struct, frozen=True):
-    """`title` begins a sentence. `at_s` is Unix time. `lack` says why the present data cannot be kept."""
+    """`title` begins a sentence. `at_s` is Unix time. `lack` says why the present data cannot be kept.
+
+    `reach` is a sentence about later commits in a WAL archive.
+    """
 
     name: str
     title: str
     at_s: float
     lack: str = ""
     remark: str = ""
+    reach: str = ""
 
 
 async def preview_replacement(call: Call) -> Response:
@@ -91,6 +97,10 @@ async def preview_replacement(call: Call) -> Response:
         kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_keeping(state, volume)}"
         sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its present data {kept}."]
         sentences += [source.remark] if source is not None and source.remark else []
+    if source is not None:
+        sentences.append(source.reach)
+    elif absent or not has_data:
+        sentences.append(mention_archive(state, volume))
     answer = ReplacementAnswer(
         name=short(volume.name),
         namespace=volume.namespace,
@@ -98,7 +108,7 @@ async def preview_replacement(call: Call) -> Response:
         data_at=None if source is None else format_utc(source.at_s),
         loses_data=bool(absent) or (has_data and order != "reset"),
         is_kept=not lack,
-        message=" ".join(sentences),
+        message=" ".join(filter(None, sentences)),
     )
     return Response(answer)
 
@@ -119,15 +129,18 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
     backup = call.query.text("backup") or await choose_backup(call, spec, node_id)
     if (name := parse_name(backup)) is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
+    reach = await describe_archive_reach(call, volume, spec, backup, node_id)
     if not is_dump(spec, backup):
-        return _Source(backup, "The backup", name.began_s)
+        return _Source(backup, "The backup", name.began_s, reach=reach)
     lack = ""
     if node_id == volume.node_id and (copy_now := find_live_copy(call.state, volume.name, node_id)):
         try:
             lack = await call.deps.nodes.call(node_id, KEEP_LACK, volume.name) if copy_now.status == "present" else ""
         except VolumeUnreachable as error:
             lack = str(error) if can_undo(call.state) else "not all nodes are upgraded yet"
-    return _Source(backup, "The dump", name.began_s, lack, "What apps write during the restore is lost for good.")
+    return _Source(
+        backup, "The dump", name.began_s, lack, "What apps write during the restore is lost for good.", reach
+    )
 
 
 def _require_undo(call: Call, volume: Volume, copy_id: str | None) -> KeptCopy:

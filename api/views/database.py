@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from api.views.container import time_or_none
 from consensus.encoding.timestamp import format_utc
-from consensus.model.database import Database, MajorUpgrade
+from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
 from consensus.model.namespace import in_command, short
 from consensus.model.task import TaskState
 from consensus.queries.copy_records import is_away
@@ -26,9 +26,11 @@ class WalArchiveView(Struct, frozen=True, kw_only=True):
     """The archive of a database's WAL in the target of a backup schedule.
 
     Attributes:
-        state: `current`, `starting` until it has a base backup, `failing`, or `unknown` while the server does not run.
+        state: `current`; `starting` until it has a base backup; `late` if it lacks a commit that is over a minute old;
+            `failing` after an error; or `unknown` while the server does not run.
         archived_until: up to which time the target has all commits.
         pending_bytes: the WAL that the target lacks.
+        lag_s: the age of the oldest commit that the target may lack, in seconds.
     """
 
     schedule: str
@@ -36,6 +38,7 @@ class WalArchiveView(Struct, frozen=True, kw_only=True):
     archived_until: str | None
     pending_bytes: int | None
     problem: str
+    lag_s: float | None = None
 
 
 class MajorUpgradeView(Struct, frozen=True, kw_only=True):
@@ -135,9 +138,13 @@ def _make_archive(schedule: str, status: ArchiveStatus | None) -> WalArchiveView
         return WalArchiveView(
             schedule=short(schedule), state="unknown", archived_until=None, pending_bytes=None, problem=""
         )
+    state = "starting" if status.until_s is None else "current"
+    if status.lag_s is not None and status.lag_s > 2 * ARCHIVE_PERIOD_S:
+        state = "late"
     return WalArchiveView(
         schedule=short(schedule),
-        state="failing" if status.problem else "starting" if status.until_s is None else "current",
+        state="failing" if status.problem else state,
+        lag_s=None if status.lag_s is None else round(status.lag_s, 1),
         archived_until=time_or_none(status.until_s),
         pending_bytes=status.pending_bytes,
         problem=status.problem,

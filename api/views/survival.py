@@ -10,13 +10,14 @@ from msgspec import Struct
 from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.model.backup import BackupSchedule, DirectoryTarget
+from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.addresses import list_candidates
 from consensus.queries.protection import find_best_schedule, list_app_volumes, list_data_volumes
+from consensus.queries.recovery import Recovery, find_recovery
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
@@ -190,6 +191,8 @@ class MachineLoss:
 
     def _judge_volume(self, volume: Volume) -> Fate:
         copies, schedule = self._find_copies(volume), find_best_schedule(self._state, volume.name)
+        recovery = find_recovery(self._state, volume, without_node=True)
+        schedule = schedule if recovery is None else recovery.schedule
         good = None if schedule is None else schedule.last_good
         verified = None if schedule is None else schedule.last_verification
         backups = self._advise_backups(volume, schedule)
@@ -205,9 +208,7 @@ class MachineLoss:
         else:
             outcome = "lost"
             remedy = backups if good is None and len(self._others) < 2 else self._advise_copies(volume)
-            message = "all its data is lost" if good is None else "all that was written since its last backup is lost"
-            if good is not None and schedule is not None and isinstance(schedule.spec.target, DirectoryTarget):
-                message += f", and so are the backups, unless {schedule.spec.target.path} is on another machine"
+            message = _describe_loss(recovery)
         return Fate(
             node_id=self._node_id,
             kind="volume",
@@ -231,3 +232,15 @@ class MachineLoss:
             return f"make its first backup: `hivemind volume backup-schedule run {argument}`"
         is_proved = schedule.last_verification is not None and not schedule.last_verification.error
         return "" if is_proved else f"prove its backup: `hivemind volume backup-schedule verify {argument}`"
+
+
+def _describe_loss(recovery: Recovery | None) -> str:
+    if recovery is None:
+        return "all its data is lost"
+    message = "all that was written since its last backup is lost"
+    if recovery.kind == "archive":
+        message = f"{recovery.source} restores it, without {recovery.loss}"
+    if recovery.directory:
+        rest = "but the archive is lost, too" if recovery.kind == "archive" else "and so are the backups"
+        message += f", {rest}, unless {recovery.directory} is on another machine"
+    return message

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Mapping
 from functools import cache
@@ -17,11 +18,27 @@ from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_absent, describe_missing, describe_reason, find_live_copy, is_away
-from consensus.queries.stranded import describe_takeover
+from consensus.queries.copy_records import describe_absent, describe_reason, find_live_copy, is_away
+from consensus.queries.recovery import describe_missing, find_recovery, is_from_backup
+from consensus.queries.stranded import describe_takeover, suggest_recovery
 from consensus.queries.undo import compute_end_s, find_undo
 from consensus.queries.volume_groups import find_owners, find_policy, is_in_pool
 from consensus.store.state import State
+
+
+class RecoveryView(Struct, frozen=True, kw_only=True):
+    """The backup that loses the least, if the volume's node is lost.
+
+    Attributes:
+        kind: `archive` for the WAL archive of a database, `files`, or `dump`.
+        data_at: the time of its data; null for an archive that keeps up with the commits.
+        message: all of this in words, with what would be lost.
+    """
+
+    kind: str
+    schedule: str
+    data_at: str | None
+    message: str
 
 
 class VolumeItem(Struct, frozen=True, kw_only=True):
@@ -39,6 +56,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
         failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
+        recovery: null if no schedule has made a backup of it.
     """
 
     name: str
@@ -64,6 +82,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     failover: str = "auto"
     in_pool: bool = False
     replication: ReplicationView | None = None
+    recovery: RecoveryView | None = None
 
 
 def users_by_volume(state: State) -> Mapping[str, list[str]]:
@@ -97,10 +116,29 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     if copy is not None and copy.status == "missing":
         return "missing", describe_missing(state, volume, volume.node_id)
     if is_away(state, volume.node_id):
-        return "unreachable", f"{describe_takeover(state, volume)} {describe_absent(state, volume)}".strip()
+        way = suggest_recovery(state, volume)
+        parts = (
+            describe_takeover(state, volume),
+            way and f"To go on without node {volume.node_id}, {way}.",
+            describe_absent(state, volume),
+        )
+        return "unreachable", " ".join(filter(None, parts))
     if alert is not None:
         return "missing", alert.message
     return "unknown" if copy is None else "present", ""
+
+
+def _make_recovery(state: State, volume: Volume) -> RecoveryView | None:
+    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
+    if recovery is None or not recovery.data_at_s:
+        return None
+    place = f", if {recovery.directory} is not lost with the node" if recovery.directory else ""
+    return RecoveryView(
+        kind=recovery.kind,
+        schedule=short(recovery.schedule.name),
+        data_at=None if recovery.data_at_s == math.inf else format_utc(recovery.data_at_s),
+        message=f"{recovery.source}, without {recovery.loss}{place}",
+    )
 
 
 def volume_item(
@@ -132,6 +170,7 @@ def volume_item(
         failover=policy.failover,
         in_pool=is_in_pool(state, volume.name),
         replication=replication,
+        recovery=_make_recovery(state, volume),
     )
 
 

@@ -207,6 +207,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportDatabase: database.report,
     commands.ForgetDatabase: database.forget,
     commands.OpenWalStream: database.open_stream,
+    commands.ReportArchives: database.report_archives,
     commands.ConfirmWalStream: database.confirm_stream,
     commands.RestoreDatabase: database_data.restore,
     commands.BeginMajorUpgrade: database_data.begin_upgrade,

@@ -41,7 +41,6 @@ from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.copy_records import (
     describe_kept,
-    describe_missing,
     find_live_copy,
     is_away,
     is_member,
@@ -49,6 +48,7 @@ from consensus.queries.copy_records import (
     list_live_copies,
     records_copies,
 )
+from consensus.queries.recovery import describe_missing
 from consensus.queries.undo import may_expire
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool
 from consensus.store import lookups

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.commands import ConfirmWalStream, ForgetDatabase, OpenWalStream, ReportDatabase
+from consensus.commands import ConfirmWalStream, ForgetDatabase, OpenWalStream, ReportArchives, ReportDatabase
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import Database, WalStream
@@ -40,6 +40,13 @@ def report(draft: Draft, command: ReportDatabase) -> AnyOutcome:
     if known.data is not None and (known.data.volume, known.data.directory) != (data.volume, data.directory):
         known = replace(known, stream=None)
     draft.put(replace(known, data=data))
+    return Done()
+
+
+def report_archives(draft: Draft, command: ReportArchives) -> AnyOutcome:
+    if (database := draft.state.databases.get(command.app)) is None:
+        return not_found("database", command.app)
+    draft.put(replace(database, late_archives=command.late))
     return Done()
 
 

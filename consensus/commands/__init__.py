@@ -125,6 +125,7 @@ from consensus.commands.database import (
     ForgetDatabase,
     OpenWalStream,
     PassUpgradeCheck,
+    ReportArchives,
     ReportDatabase,
     RestoreDatabase,
 )
@@ -506,6 +507,7 @@ AnyCommand = (
     | ForgetDatabase
     | OpenWalStream
     | PassUpgradeCheck
+    | ReportArchives
     | ReportDatabase
     | RestoreDatabase
     | StepCaRotation

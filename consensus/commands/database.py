@@ -71,6 +71,13 @@ class ConfirmWalStream(Command, frozen=True):
     stream: str
 
 
+class ReportArchives(Command, frozen=True):
+    """Sets `Database.late_archives`."""
+
+    app: str
+    late: dict[str, float]
+
+
 class PassUpgradeCheck(Command, frozen=True):
     """The check has succeeded. Unless it was a trial, the app stops for the conversion."""
 

@@ -66,6 +66,7 @@ from consensus.commands.database import (
     ForgetDatabase,
     OpenWalStream,
     PassUpgradeCheck,
+    ReportArchives,
     ReportDatabase,
     RestoreDatabase,
 )
@@ -299,6 +300,8 @@ CATALOG = 5
 """From this level on, the cluster keeps collections of templates."""
 ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
+RECOVERY_ADVICE = 6
+"""From this level on, the state has how far late WAL archives reach, and stored advice for lost data uses them."""
 ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
 STACK_DEPLOYS = 6
@@ -453,6 +456,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ForgetDatabase: DATABASES,
     OpenWalStream: DATABASES,
     PassUpgradeCheck: DATABASES,
+    ReportArchives: RECOVERY_ADVICE,
     ReportDatabase: DATABASES,
     RestoreDatabase: DATABASES,
     SetCatalogSource: CATALOG,

@@ -20,6 +20,8 @@ WithoutCopy = Literal["continue", "wait"]
 UpgradeStage = Literal["checking", "converting", "checked", "completed", "failed"]
 
 OLDEST_MAJOR = 14
+ARCHIVE_PERIOD_S = 30.0
+"""How often new commits are archived. A shorter time makes more objects, all of which a restore must list."""
 _NUMBERED_BY_SERVER = ("postgres", "postgis")
 _MAJOR_FIRST = re.compile(r"([0-9]{1,2})(?:\Z|[.-]|alpha|beta|rc)")
 _MAJOR_ANYWHERE = re.compile(r"(?:^|[_.-])pg([0-9]{2})(?:\Z|[_.-])")
@@ -105,6 +107,8 @@ class Database(Struct, frozen=True, kw_only=True, omit_defaults=True):
         data: None until the server has run.
         upgrade: the running or the last one.
         earlier_images: by the id of a kept copy of the volume, the image that its data needs, if that is another one.
+        late_archives: by the key of a schedule whose WAL archive is late, the Unix time up to which it has all commits;
+            0 if that is not known.
     """
 
     app: str
@@ -113,3 +117,4 @@ class Database(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stream: WalStream | None = None
     upgrade: MajorUpgrade | None = None
     earlier_images: dict[str, ServerImage] = {}
+    late_archives: dict[str, float] = {}

@@ -44,6 +44,7 @@ sealed.py           where the replicated state has values that the member key se
 stop_order.py       the order in which apps that are stopped or deleted together end
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
+recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses
 unresolved_references.py  the secret references that a container would get as literal text, and their fix
 update_snapshots.py which snapshots are due before updates, and which are in use
 copy_records.py     questions about the copies of volumes' data, and the words for users about them

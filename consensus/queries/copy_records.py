@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from consensus.log.features import VOLUME_COPIES
 from consensus.model.alert import AlertKind
-from consensus.model.backup import BackupSchedule
 from consensus.model.copy_record import REASONS, KeptCopy, LiveCopy, live_id
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
@@ -12,8 +11,6 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.store import lookups
 from consensus.store.state import State
-
-_MOST_HINTS = 3
 
 
 def records_copies(state: State) -> bool:
@@ -101,39 +98,6 @@ def suggest_promotion(state: State, volume: Volume) -> str:
         return ""
     command = f"`hivemind volume promote {short(volume.name)} -n {volume.namespace}`"
     return f"go on with the copy on node {' or '.join(nodes)} with {command}"
-
-
-def suggest_restore(volume: Volume, schedule: BackupSchedule | None) -> str:
-    """Return the commands that replace a volume's lost data by a backup of `schedule`, or else by one in a file.
-
-    A dump is loaded by the running app, which therefore needs an empty volume first.
-    """
-    name, where = short(volume.name), f"-n {volume.namespace}"
-    if schedule is None:
-        return f"`hivemind volume restore {name} FILE {where}`"
-    restore = f"`hivemind volume backup-schedule restore {short(schedule.name)} {where}`"
-    if schedule.spec.dump is None:
-        return restore
-    return f"`hivemind volume reset {name} {where}` and, once the app runs, {restore}"
-
-
-def describe_missing(state: State, volume: Volume, node_id: str) -> str:
-    """Say that a volume's data is missing on a node, and give the commands to go on."""
-    name, where = short(volume.name), f"-n {volume.namespace}"
-    ways = [
-        f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
-        for copy in list_kept_copies(state, volume)
-        if copy.found
-    ][:_MOST_HINTS]
-    if node_id == volume.node_id and (promotion := suggest_promotion(state, volume)):
-        ways.insert(0, promotion)
-    schedule = next(iter(state.list_backup_schedules(volume.name)), None)
-    if node_id == volume.node_id:
-        ways.append(f"restore a backup with {suggest_restore(volume, schedule)}")
-    ways.append(f"start empty with `hivemind volume reset {name} {where}`")
-    return (
-        f"the data of volume {name} is missing on node {node_id}, so no container starts with it: {', or '.join(ways)}"
-    )
 
 
 def describe_reason(copy: KeptCopy) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.backup import BackupSchedule, S3Target
 from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
@@ -15,8 +14,8 @@ from consensus.queries.copy_records import (
     list_kept_copies,
     list_standby_nodes,
     suggest_promotion,
-    suggest_restore,
 )
+from consensus.queries.recovery import Recovery, find_recovery, is_from_backup, suggest_restore
 from consensus.queries.volume_groups import find_group, foresee_failover_problem, is_in_pool
 from consensus.store.state import State
 
@@ -102,7 +101,7 @@ def suggest_kept_copy(state: State, volume: Volume) -> str:
 def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> list[str]:
     """Return the ways on without the volumes' node. One promotion serves all volumes, since they are one group."""
     copied = (way for volume in volumes if (way := _suggest_copy(state, volume)))
-    return [next(copied, ""), _suggest_restore(state, task, volumes)]
+    return [next(copied, ""), _suggest_restore(state, [task.app], volumes)]
 
 
 def _takes(state: State, node_id: str, task: Task) -> bool:
@@ -115,35 +114,46 @@ def _suggest_move(state: State, task: Task, volumes: Sequence[Volume]) -> str:
     if all(is_in_pool(state, volume.name) for volume in volumes):
         # They move together, and while their apps run.
         return f"move the data to another node with {commands[0]}"
-    return _suggest_steps(state, task, volumes, "move the data to another node", commands)
+    return _suggest_steps(state, [task.app], volumes, "move the data to another node", commands)
 
 
-def _suggest_restore(state: State, task: Task, volumes: Sequence[Volume]) -> str:
-    """Files are restored while the app is stopped, and dumps while it runs."""
+def suggest_recovery(state: State, volume: Volume) -> str:
+    """Return the way to go on from a backup without the volume's node; "" if no schedule has one within reach."""
+    if _is_taking_over(state, volume) or _find_reachable(state, volume) is None:
+        return ""
+    return _suggest_restore(state, sorted({task.app for task in state.list_volume_users(volume.name)}), [volume])
+
+
+def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume]) -> str:
+    """Files are restored while the apps are stopped. Dumps need them running, and WAL archives restart them."""
     files: list[str] = []
-    dumps: list[str] = []
+    others: list[str] = []
+    notes: list[str] = []
     for volume in volumes:
-        schedule = _choose_schedule(state, volume)
-        is_dump = schedule is not None and schedule.spec.dump is not None
-        (dumps if is_dump else files).append(suggest_restore(volume, schedule))
+        recovery = _find_reachable(state, volume)
+        (files if recovery is None or recovery.kind == "files" else others).append(suggest_restore(volume, recovery))
+        if recovery is not None and recovery.kind == "archive":
+            shared = f", if other nodes mount {recovery.directory} too" if recovery.directory else ""
+            notes.append(f" ({recovery.source} lacks {recovery.loss}{shared})")
     goal = "restore a backup on another node"
     if not files:
-        return f"{goal} with {', and '.join(dumps)}"
-    steps = _suggest_steps(state, task, volumes, goal, files)
-    return steps and ", then ".join([steps, *dumps])
+        return f"{goal} with {', and '.join(others)}{''.join(notes)}"
+    steps = _suggest_steps(state, apps, volumes, goal, files)
+    return steps and ", then ".join([steps, *others]) + "".join(notes)
 
 
-def _choose_schedule(state: State, volume: Volume) -> BackupSchedule | None:
-    """Backups in a directory are on the volume's own node, so only those in a bucket are within reach."""
-    schedules = state.list_backup_schedules(volume.name)
-    return next((each for each in schedules if isinstance(each.spec.target, S3Target) and each.last_good), None)
+def _find_reachable(state: State, volume: Volume) -> Recovery | None:
+    """Backups in a directory are usually on the volume's own node. They are restored as a file, which WAL cannot be."""
+    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
+    return None if recovery is None or (recovery.directory and recovery.kind != "archive") else recovery
 
 
-def _suggest_steps(state: State, task: Task, volumes: Sequence[Volume], goal: str, commands: Sequence[str]) -> str:
-    """Return `commands` between the stop and the start of the task's app; "" if the cluster cannot copy the data."""
+def _suggest_steps(
+    state: State, apps: Sequence[str], volumes: Sequence[Volume], goal: str, commands: Sequence[str]
+) -> str:
+    """Return `commands` between the stop and the start of the apps; "" if the cluster cannot copy the data."""
     if any(volume.type != "local" for volume in volumes):
         return ""
-    if task.app in state.apps:
-        app = in_command(task.app, state.apps[task.app].spec.namespace)
-        commands = [f"`hivemind stop {app}`", *commands, f"`hivemind start {app}`"]
-    return f"{goal} with {', then '.join(commands)}"
+    names = [in_command(app, state.apps[app].spec.namespace) for app in apps if app in state.apps]
+    steps = *(f"`hivemind stop {app}`" for app in names), *commands, *(f"`hivemind start {app}`" for app in names)
+    return f"{goal} with {', then '.join(steps)}"

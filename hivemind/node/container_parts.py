@@ -160,6 +160,7 @@ class ContainerParts:
             commands=dump_commands,
             find_witness=lambda spec: self.databases.find_witness(spec),
             slots=slots,
+            verify_archive=lambda schedule, check: self.databases.verify_archive(schedule, check),
         )
         self.dump_restores = DumpRestores(
             backups,

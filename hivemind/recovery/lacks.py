@@ -15,6 +15,7 @@ from consensus.model.namespace import DEFAULT, short
 from consensus.model.versions import version_id
 from consensus.model.volume import FOLDER_IMAGES, Volume
 from consensus.queries import sealed
+from consensus.queries.recovery import find_recovery, format_archive_restore
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
 
@@ -57,17 +58,25 @@ def _describe_volume(state: State, volume: Volume) -> Lack:
     if volume.type == "hostpath":
         return Lack(f"{what} in {volume.path}", f"hivemind daemon --name {volume.node_id}    # on a machine with it")
     command = partial(_command, namespace=volume.namespace)
-    specs = (row.spec for row in state.backup_schedules.values() if row.spec.volume == volume.name and row.last_good)
-    spec = min(specs, key=lambda each: each.name, default=None)
+    recovery = find_recovery(state, volume, without_node=True, is_outdated=True)
     remark = f"or, if its machine joins again: {command('volume kept', 'ls')}"
-    if spec is None:
-        first = command("volume restore", name, "FILE", "--node", "NODE")
-    elif spec.dump is None:
-        first = command("volume backup-schedule restore", short(spec.name), "--node", "NODE")
+    from_file = command("volume restore", name, "FILE", "--node", "NODE")
+    if recovery is not None and recovery.schedule.last_good is None:
+        remark = f"if the schedule has made no backup: {from_file}; {remark}"
+    if recovery is None:
+        first = from_file
+    elif recovery.kind == "archive":
+        first = format_archive_restore(recovery.database, volume.namespace)
+        remark = f"to the last second of {recovery.source}; {remark}"
+    elif recovery.kind == "files":
+        first = command("volume backup-schedule restore", short(recovery.schedule.name), "--node", "NODE")
     else:
         # The app loads a dump, and needs a volume to start.
-        first = command("volume reset", name)
-        remark = f"and once its app runs: {command('volume backup-schedule restore', short(spec.name))}; {remark}"
+        first, load = (
+            command("volume reset", name),
+            command("volume backup-schedule restore", short(recovery.schedule.name)),
+        )
+        remark = f"and once its app runs: {load}; {remark}"
     return Lack(what, f"{first}    # {remark}")
 
 

@@ -15,6 +15,8 @@ confirmation  keeps a mirror confirming the commits, and the cluster's record of
 archiving     runs an archiver for each backup schedule, and raises their alerts
 archiver      sends the WAL to the target of a backup schedule
 archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore
+verification  reads an archive back, and marks what is damaged
+survey        reads what all archives of a database have; `histories` is pure, and chooses among their histories
 restore       makes a volume with the data of a given time; `upgrade` makes one for another major version
 workbench     runs the steps of both, which are in workbench.sh
 

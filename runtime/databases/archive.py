@@ -7,25 +7,33 @@ from __future__ import annotations
 
 import hashlib
 import io
-from collections.abc import AsyncIterator
-from functools import lru_cache
+from collections.abc import AsyncIterator, Iterable
 
+import msgspec
 import trio
 
 from consensus.model.backup import BackupSchedule
-from runtime.databases.catalog import Catalog, Entry, History, parse_entry
-from runtime.volumes import sealing
+from runtime.databases.catalog import Base, BaseFacts, Catalog, Chunk, Damage, Entry, History, parse_damage, parse_entry
+from runtime.volumes import browsing, sealing
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
-from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.names import BackupName, parse_name
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.results import PathRefused
 
 MOST_CHUNK_BYTES = 8 << 20
 _FOLDER = "wal"
+_SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 
 
-@lru_cache(maxsize=64)
+class ObjectDamaged(StoreError):
+    """The target has returned an object, but not with the contents that were written."""
+
+    def __init__(self, entry: Entry, reason: object) -> None:
+        super().__init__(f"{_FOLDER}/{entry.name} is damaged: {reason}")
+
+
 def _derive_key(passphrase: bytes, owner: str, system: str) -> sealing.Key:
     """All objects of a history share a salt, because deriving a key takes a second."""
     return sealing.derive_key(
@@ -41,6 +49,7 @@ class WalArchive:
         self._backups = backups.open_store(schedule.spec)
         self._store = backups.open_store(schedule.spec, folder=_FOLDER)
         self._passphrase = backups.find_passphrase(schedule.spec)
+        self.is_encrypted = self._passphrase is not None
 
     async def prepare(self) -> None:
         """Make the target ready for writes."""
@@ -48,10 +57,13 @@ class WalArchive:
 
     async def read_catalog(self) -> Catalog:
         # In this order, no base is listed without a backup that exists: the backup is stored first.
-        stored, backups = await self._store.stored(), await self._backups.stored()
+        stored, backups = await self._store.stored(), await self.list_backups()
         entries = (entry for each in stored if (entry := parse_entry(each.name)) is not None)
-        names = (name for each in backups if (name := parse_name(each.name)) is not None)
-        return await trio.to_thread.run_sync(Catalog, entries, names)
+        damaged = (damage.entry for each in stored if (damage := parse_damage(each.name)) is not None)
+        return await trio.to_thread.run_sync(Catalog, entries, backups, damaged)
+
+    async def list_backups(self) -> list[BackupName]:
+        return [name for each in await self._backups.stored() if (name := parse_name(each.name)) is not None]
 
     async def name_history(self, line: str, system: str, owner: str = "") -> History:
         """Return the history with the schedule's passphrase. By default it is the schedule's own."""
@@ -85,12 +97,31 @@ class WalArchive:
                 if len(packed) > 2 * MOST_CHUNK_BYTES:
                     break
         try:
-            return await trio.to_thread.run_sync(_unpack, bytes(packed), key)
+            data = await trio.to_thread.run_sync(_unpack, bytes(packed), key)
         except (ArchiveError, sealing.SealBroken) as error:
-            raise StoreError(f"{_FOLDER}/{entry.name} is damaged: {error}") from error
+            raise ObjectDamaged(entry, error) from error
+        if isinstance(entry, Chunk) and len(data) != entry.end - entry.start:
+            raise ObjectDamaged(entry, f"it has {len(data)} bytes")
+        return data
 
-    async def remove(self, entry: Entry) -> None:
-        await self._store.remove(entry.name)
+    async def read_facts(self, base: Base) -> BaseFacts:
+        try:
+            facts = msgspec.json.decode(await self.read(base), type=BaseFacts)
+            directory = "/".join(browsing.split_path(facts.directory))
+        except (msgspec.DecodeError, PathRefused) as error:
+            raise ObjectDamaged(base, error) from error
+        if facts.segment_bytes not in _SEGMENT_SIZES:
+            raise ObjectDamaged(base, f"no WAL has segments of {facts.segment_bytes} bytes")
+        return msgspec.structs.replace(facts, directory=directory)
+
+    async def mark_damaged(self, entry: Entry) -> None:
+        async def pack() -> AsyncIterator[bytes]:
+            yield b""
+
+        await self._store.write(Damage(entry).name, pack())
+
+    async def remove(self, objects: Iterable[Entry | Damage]) -> None:
+        await self._store.remove_many(await trio.to_thread.run_sync(lambda: [each.name for each in objects]))
 
 
 def _pack(data: bytes, key: sealing.Key | None) -> bytes:

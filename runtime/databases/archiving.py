@@ -7,9 +7,13 @@ from collections.abc import Callable, Hashable
 from functools import partial
 
 import trio
+from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus import clock
-from consensus.commands import RenewCopy, TriggerBackup
+from consensus.commands import RenewCopy, ReportArchives, TriggerBackup
+from consensus.encoding.timestamp import format_utc
+from consensus.log.features import RECOVERY_ADVICE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
@@ -33,9 +37,21 @@ from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeBusy
 
 LATE_S = 120.0
-"""How long a target may fail before the alert."""
+"""How old the oldest unarchived commit may get before the alert."""
 _AGAIN_S = 300.0
 _NO_POOL = "base backups need snapshots, and its volume is not in the storage pool"
+
+
+class _Progress(Struct):
+    """What the archivers of one schedule have reached. It outlasts them, since each lost session ends them.
+
+    Attributes:
+        since_s: by trio's clock, from which time on commits are due and not archived.
+        until_s: up to which Unix time the target has all commits; None until an archiver has found that out.
+    """
+
+    since_s: float
+    until_s: float | None = None
 
 
 class Archiving:
@@ -64,7 +80,7 @@ class Archiving:
         self._proposer = proposer
         self._backups = backups
         self._get_problem = get_problem
-        self._failing_s: dict[str, float] = {}
+        self._progress: dict[str, _Progress] = {}
         self._ordered_s: dict[str, float] = {}
         self._purposes: dict[str, Hashable] = {}
         """By schedule: when a base backup was ordered, and for which target and data."""
@@ -87,9 +103,18 @@ class Archiving:
         return stop or ("" if is_in_pool(state, schedule.spec.volume) else _NO_POOL)
 
     def _describe_archive(self, name: str) -> ArchiveStatus:
-        if name in self.archivers:
-            return self.archivers[name].status
-        return ArchiveStatus(problem=self._explain_idle(self._map_schedules()[name]) or self._get_problem())
+        schedule, now_s = self._map_schedules()[name], trio.current_time()
+        progress, idle = self._progress.setdefault(name, _Progress(now_s)), self._explain_idle(schedule)
+        if (running := self.archivers.get(name)) is None:
+            status = ArchiveStatus(problem=idle or self._get_problem())
+        else:
+            status, progress.since_s = running.status, max(progress.since_s, running.complete_s)
+            progress.until_s = status.until_s or progress.until_s
+        awaits_base = status.until_s is None and not status.problem and schedule.running is not None
+        if idle not in ("", _NO_POOL) or awaits_base:
+            progress.since_s = now_s
+            return status
+        return replace(status, lag_s=now_s - progress.since_s)
 
     def _select_archived(self) -> dict[str, Hashable]:
         """Return the schedules that get the WAL, each with the settings that its archiver depends on."""
@@ -125,6 +150,8 @@ class Archiving:
                 directory=data.directory,
                 preloaded=data.preloaded,
                 segment_bytes=facts.segment_bytes,
+                cluster="" if self._fsm.state.cluster is None else self._fsm.state.cluster.id,
+                node=self._node_id,
             ),
             open_archive=partial(WalArchive, self._backups, schedule),
             order_base=partial(self._order_base, schedule.name),
@@ -162,28 +189,60 @@ class Archiving:
         while True:
             await trio.sleep(2.0)
             if self._app in self._fsm.state.databases:
-                await self._match_late_archives(trio.current_time())
+                status = self.status
+                self._progress = {name: self._progress[name] for name in status}
+                await self._match_late_archives(status)
+                await self._record_late_archives(status)
 
-    async def _match_late_archives(self, now_s: float) -> None:
-        problems = {}
-        for name, schedule in self._map_schedules().items():
-            archive = self._describe_archive(name)
-            if self._explain_idle(schedule) in ("", _NO_POOL) and (archive.problem or archive.until_s is None):
-                command = f"hivemind volume backup-schedule run {in_command(name, self._spec.namespace)}"
-                lack = "" if schedule.running else f"it has no base backup yet, which `{command}` makes"
-                problems[name] = archive.problem or lack
-        self._failing_s = {name: self._failing_s.get(name, now_s) for name, problem in problems.items() if problem}
-        if late := sorted(name for name, since_s in self._failing_s.items() if now_s - since_s > LATE_S):
+    async def _match_late_archives(self, status: dict[str, ArchiveStatus]) -> None:
+        schedules = self._map_schedules()
+        if late := sorted(name for name, archive in status.items() if _is_late(archive)):
+            name, until_s = late[0], self._progress[late[0]].until_s
+            commits = "the newer commits" if until_s is None else f"the commits since {format_utc(until_s)}"
             message = (
-                f"the target of schedule {short(late[0])} lacks the newer commits of database {short(self._app)}:"
-                f" {problems[late[0]]} (`hivemind help postgres`)"
+                f"the target of schedule {short(name)} lacks {commits} of database {short(self._app)}:"
+                f" {self._explain_lateness(name, status[name])} (`hivemind help postgres-recovery`)"
             )
             await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)
-        elif not problems:
+        elif all(
+            _is_current(archive) or self._explain_idle(schedules[name]) not in ("", _NO_POOL)
+            for name, archive in status.items()
+        ):
             await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, "")
+
+    def _explain_lateness(self, name: str, archive: ArchiveStatus) -> str:
+        running = self.archivers.get(name)
+        if archive.problem:
+            return archive.problem
+        if archive.until_s is None and running is not None and running.listing is not None:
+            command = f"hivemind volume backup-schedule run {in_command(name, self._spec.namespace)}"
+            return f"it has no base backup for them, which `{command}` makes"
+        return "it does not respond, or is too slow for the WAL"
+
+    async def _record_late_archives(self, status: dict[str, ArchiveStatus]) -> None:
+        """Tell the cluster how far late archives reach. It needs that for its advice when this node is lost."""
+        state = self._fsm.state
+        if state.feature_level < RECOVERY_ADVICE or (database := state.databases.get(self._app)) is None:
+            return
+        known = database.late_archives
+        late = {
+            name: self._progress[name].until_s or known.get(name, 0.0)
+            for name, archive in status.items()
+            if _is_late(archive) or (name in known and not _is_current(archive))
+        }
+        if late != known:
+            await try_command(self._proposer, ReportArchives(self._app, late))
 
     async def _match_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
         """Raise the database's alert of a kind, or resolve it if `message` is empty."""
         problem = Problem(severity, f"app/{self._app}", message) if message else None
         for command in list(match_alert(self._fsm.state, kind, self._app, problem, clock.now_s())):
             await try_command(self._proposer, command)
+
+
+def _is_late(archive: ArchiveStatus) -> bool:
+    return archive.lag_s is not None and archive.lag_s > LATE_S
+
+
+def _is_current(archive: ArchiveStatus) -> bool:
+    return archive.until_s is not None and not archive.problem and not _is_late(archive)

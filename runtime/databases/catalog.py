@@ -5,16 +5,18 @@ The objects are in the folder ``wal`` beside the schedule's backups. Their names
     HISTORY.wal.TIMELINE.START.END.UNTIL      a `Chunk`
     HISTORY.fork.TIMELINE.PARENT.BEGIN.START  a `Fork`
     HISTORY.base.TIMELINE.START.END.AT.NUMBER a `Base`
+    NAME.damaged                              a `Damage`, which marks the object NAME
 
 Positions are hexadecimal, and times are Unix milliseconds. Later versions must read these names, too.
 """
 
 from __future__ import annotations
 
+import hashlib
 import math
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
@@ -24,6 +26,7 @@ from runtime.volumes.backups.names import BackupName
 _NAME = re.compile(
     r"([0-9a-f]{6})-([0-9a-f]*)-([0-9]{1,20})-([0-9a-f]*)\.(wal|fork|base)((?:\.[0-9A-F]{1,16}){4,5})\.zst(\.sealed)?"
 )
+_DAMAGED = ".damaged"
 
 
 class History(Struct, frozen=True, order=True):
@@ -39,6 +42,11 @@ class History(Struct, frozen=True, order=True):
     line: str
     system: str
     key: str = ""
+
+    @property
+    def id(self) -> str:
+        """The name for users. It is the same in all schedules, and with all passphrases."""
+        return hashlib.sha256(f"{self.line} {self.system}".encode()).hexdigest()[:8]
 
     def name(self, kind: str, *fields: str) -> str:
         suffix = ".zst.sealed" if self.key else ".zst"
@@ -99,16 +107,36 @@ class Base(Struct, frozen=True):
 
 
 class BaseFacts(Struct, frozen=True, kw_only=True):
-    """What a restore must know of the server that a base backup is from. See `DataFacts`."""
+    """What a restore must know of the server that a base backup is from. See `DataFacts`.
+
+    Attributes:
+        cluster, node, size_bytes: where the server ran, and the size of its databases. Version 0.5 did not store them.
+    """
 
     major: int
     image: str
     directory: str
     preloaded: str
     segment_bytes: int
+    cluster: str = ""
+    node: str = ""
+    size_bytes: int | None = None
 
 
 Entry = Chunk | Fork | Base
+
+
+class Damage(Struct, frozen=True):
+    """Marks an entry that a verification could not read. For a base, that may also be its backup.
+
+    The entry stays in the target, and counts again once it can be read. A chunk without bytes stands for a known gap.
+    """
+
+    entry: Entry
+
+    @property
+    def name(self) -> str:
+        return self.entry.name + _DAMAGED
 
 
 def _encode(*numbers: int) -> list[str]:
@@ -127,6 +155,11 @@ def parse_entry(name: str) -> Entry | None:
     elif all(map(str.isdecimal, fields[3:])) and len(fields) == (5 if match[5] == "base" else 4):
         entry = (Base if match[5] == "base" else Chunk)(history, timeline, first, second, *map(int, fields[3:]))
     return entry if entry is not None and entry.name == name else None
+
+
+def parse_damage(name: str) -> Damage | None:
+    entry = parse_entry(name.removesuffix(_DAMAGED)) if name.endswith(_DAMAGED) else None
+    return None if entry is None else Damage(entry)
 
 
 class Chain(Struct, frozen=True):
@@ -156,13 +189,35 @@ class Chain(Struct, frozen=True):
 
 
 class Catalog:
-    """The objects of an archive, with the backups of its schedule."""
+    """The objects of an archive, with the backups of its schedule.
 
-    def __init__(self, entries: Iterable[Entry], backups: Iterable[BackupName]) -> None:
-        self._backups = {(each.owner, each.line, each.number): each.text for each in backups if not each.dump}
+    Attributes:
+        damaged: the entries with a `Damage`. No chain uses them, and they are not `in` the catalog.
+    """
+
+    def __init__(self, entries: Iterable[Entry], backups: Iterable[BackupName], damaged: Iterable[Entry] = ()) -> None:
+        self.damaged = set(damaged)
+        self._backups: dict[tuple[str, str, int], str] = {}
         self._entries: dict[History, dict[Entry, None]] = defaultdict(dict)
+        self.add_backups(backups)
+        for entry in entries:
+            if entry not in self.damaged:
+                self.add(entry)
+
+    def add_backups(self, backups: Iterable[BackupName]) -> None:
+        self._backups |= {(each.owner, each.line, each.number): each.text for each in backups if not each.dump}
+
+    def find_backup(self, base: Base) -> str | None:
+        """Return the name of a base's backup; None if that no longer exists."""
+        return self._backups.get((base.history.owner, base.history.line, base.number))
+
+    def adopt(self, entries: Iterable[Entry], source: Catalog) -> None:
+        """Add entries that `source` has got since this catalog was listed, with their backups."""
         for entry in entries:
             self.add(entry)
+            self.damaged.discard(entry)
+            if isinstance(entry, Base) and (backup := source.find_backup(entry)):
+                self._backups[entry.history.owner, entry.history.line, entry.number] = backup
 
     def add(self, entry: Entry) -> None:
         self._entries[entry.history][entry] = None
@@ -180,10 +235,10 @@ class Catalog:
     def list_entries(self, history: History) -> list[Entry]:
         return list(self._entries.get(history, ()))
 
-    def _map_bases(self, history: History) -> dict[Base, str]:
+    def map_bases(self, history: History) -> dict[Base, str]:
         """Return the bases whose backups still exist, oldest first, with the names of these."""
         bases = sorted((each for each in self.list_entries(history) if isinstance(each, Base)), key=lambda b: b.number)
-        names = {base: self._backups.get((history.owner, history.line, base.number)) for base in bases}
+        names = {base: self.find_backup(base) for base in bases}
         return {base: name for base, name in names.items() if name is not None}
 
     def map_ends(self, history: History) -> dict[int, int]:
@@ -203,7 +258,7 @@ class Catalog:
         return found
 
     def _iterate_chains(self, history: History, bases: Iterable[Base], *, skips: bool) -> Iterator[Chain]:
-        entries, names = self.list_entries(history), self._map_bases(history)
+        entries, names = self.list_entries(history), self.map_bases(history)
         chunks: dict[int, list[Chunk]] = defaultdict(list)
         for chunk in sorted(each for each in entries if isinstance(each, Chunk)):
             chunks[chunk.timeline].append(chunk)
@@ -217,27 +272,47 @@ class Catalog:
 
     def list_chains(self, history: History) -> list[Chain]:
         """Return a chain for each stretch of the history without a gap, oldest first."""
-        return list(self._iterate_chains(history, self._map_bases(history), skips=True))
+        return list(self._iterate_chains(history, self.map_bases(history), skips=True))
+
+    def iterate_chains_to(self, history: History, at_s: float | None) -> Iterator[Chain]:
+        """Yield the chain of each base that restores a Unix time, newest base first. With None, any time."""
+        bases = [base for base in reversed(self.map_bases(history)) if at_s is None or base.at_ms <= at_s * 1000]
+        chains = self._iterate_chains(history, bases, skips=False)
+        return (chain for chain in chains if chain.until_ms and (at_s is None or at_s <= chain.seconds[1]))
 
     def find_chain(self, history: History, at_s: float) -> Chain | None:
         """Return the chain with the newest base that restores a Unix time."""
-        bases = [base for base in reversed(self._map_bases(history)) if base.at_ms <= at_s * 1000]
-        chains = self._iterate_chains(history, bases, skips=False)
-        return next((chain for chain in chains if chain.until_ms and at_s <= chain.seconds[1]), None)
+        return next(self.iterate_chains_to(history, at_s), None)
 
-    def list_expired(self, present: History) -> list[Entry]:
+    def _make_need_test(self, history: History, *, is_present: bool) -> Callable[[Entry], bool]:
+        # A base that is marked as damaged keeps its WAL, since its backup may be repaired.
+        entries = (*self.list_entries(history), *(each for each in list(self.damaged) if each.history == history))
+        bases = {each for each in entries if isinstance(each, Base) and self.find_backup(each)}
+        first = min((base.start for base in bases), default=0 if is_present else math.inf)
+
+        def is_needed(entry: Entry) -> bool:
+            if isinstance(entry, Base):
+                return self.find_backup(entry) is not None
+            # The mark of a gap has no bytes, and may be right at the beginning of a base.
+            return max(entry.end, entry.start + 1) > first if isinstance(entry, Chunk) else first < math.inf
+
+        return is_needed
+
+    def list_lost(self, present: History, known: Iterable[Entry]) -> list[Entry]:
+        """Return those of the `known` entries that a backup still needs, and that are missing or damaged."""
+        is_needed = self._make_need_test(present, is_present=True)
+        return [entry for entry in known if entry not in self and is_needed(entry)]
+
+    def list_expired(self, present: History) -> list[Entry | Damage]:
         """Return the objects of this schedule that no backup needs any more. Those of other schedules never expire."""
-        expired: list[Entry] = []
-        for history in (each for each in self.histories if each.owner == present.owner):
-            bases = self._map_bases(history)
-            first = min((base.start for base in bases), default=0 if history == present else math.inf)
-            for entry in self.list_entries(history):
-                if isinstance(entry, Base):
-                    is_needed = entry in bases
-                else:
-                    is_needed = entry.end > first if isinstance(entry, Chunk) else first < math.inf
-                if not is_needed:
-                    expired.append(entry)
+        expired: list[Entry | Damage] = []
+        damaged = list(self.damaged)
+        for history in sorted({*self.histories, *(each.history for each in damaged)}):
+            if history.owner == present.owner:
+                is_needed = self._make_need_test(history, is_present=history == present)
+                expired += [entry for entry in self.list_entries(history) if not is_needed(entry)]
+                for entry in (each for each in damaged if each.history == history and not is_needed(each)):
+                    expired += [entry, Damage(entry)]
         return expired
 
 

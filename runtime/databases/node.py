@@ -10,13 +10,14 @@ from typing import Any
 import structlog
 import trio
 
-from consensus.model.backup import BackupSpec
+from consensus.model.backup import BackupSchedule, BackupSpec
 from consensus.model.task import Task, TaskState
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_stream, list_volume_databases
 from consensus.replica.state_machine import Written
 from consensus.store import lookups
 from consensus.store.state import State
+from runtime.databases.archive import WalArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.helpers import Helpers
 from runtime.databases.receivers import Receivers
@@ -24,6 +25,7 @@ from runtime.databases.restore import Restorer
 from runtime.databases.server import Moment
 from runtime.databases.services import RANGES, RECEIVE, RESTORE, STATUS, TRIM, ServerStatus
 from runtime.databases.upgrade import Upgrader
+from runtime.databases.verification import CheckBackup, verify_archive
 from runtime.databases.watch import ServerWatch, WatchDeps
 from runtime.databases.workbench import Workbench
 from runtime.supervision.workers import Work, Workers
@@ -43,13 +45,15 @@ class _Witness:
         self._archiver = archiver
         self._before = before
         self._after: Moment | None = None
+        self._size_bytes: int | None = None
 
     async def note_snapshot(self) -> None:
         self._after = await self._archiver.read_moment()
+        self._size_bytes = await self._archiver.measure_size()
 
     def note_stored(self, number: int) -> None:
         if self._after is not None:
-            self._archiver.add_base(self._before, self._after, number)
+            self._archiver.add_base(self._before, self._after, number, self._size_bytes)
 
 
 class NodeDatabases:
@@ -92,6 +96,18 @@ class NodeDatabases:
             if archiver is not None and (before := await archiver.read_moment()) is not None:
                 return _Witness(archiver, before)
         return None
+
+    async def verify_archive(self, schedule: BackupSchedule, check_backup: CheckBackup) -> None:
+        """Verify the WAL archive of a schedule, if it has one. Raises VolumeError and StoreError."""
+        state, volume = self._fsm.state, schedule.spec.volume
+        for database in list_volume_databases(state, volume) if schedule.spec.dump is None else ():
+            copy = find_live_copy(state, volume, self._node_id)
+            await verify_archive(
+                WalArchive(self._deps.backups, schedule),
+                line=None if copy is None else copy.line,
+                check_backup=check_backup,
+                archiver=self._find_archivers(database.app).get(schedule.name),
+            )
 
     async def run(self) -> None:
         """Run until cancelled.

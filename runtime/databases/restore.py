@@ -2,43 +2,74 @@
 
 from __future__ import annotations
 
+import heapq
 import math
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-import msgspec
 import trio
+from msgspec.structs import replace
 
+from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import BackupSchedule
 from consensus.model.database import DataFacts, ServerImage
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.quantity import size_text
-from consensus.queries.copy_records import find_live_copy
+from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.databases import apply_server_image, list_archiving_schedules, read_server_image
 from consensus.store.state import State
-from runtime.databases.archive import WalArchive
+from runtime.databases.archive import ObjectDamaged
 from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import BaseFacts, Catalog, Chain, Chunk, History
+from runtime.databases.catalog import BaseFacts, Chain, Chunk
+from runtime.databases.histories import SLACK_S, Choice, Span, choose_history
 from runtime.databases.positions import format_history, name_history, name_segment
 from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
+from runtime.databases.survey import (
+    Source,
+    Survey,
+    Surveyor,
+    describe_origin,
+    describe_times,
+    format_second,
+    list_problems,
+)
 from runtime.databases.workbench import ROOT, Workbench, locate
 from runtime.node import disks
-from runtime.volumes import browsing
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.results import BackupMissing, BackupStoreFailed, DatabaseFailed, VolumeStorageFull
+from runtime.volumes.results import (
+    ArchiveRefused,
+    BackupMissing,
+    BackupStoreFailed,
+    DatabaseFailed,
+    VolumeStorageFull,
+)
 
-_FLUSH_S = 60.0
 _PARALLEL_READS = 4
-_SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 _SPARE_BYTES = 512 << 20
 """What a restore leaves free for the daemon's own files."""
+_MOST_FAILURES = 3
+"""After so many failures that no damaged object explains, the other base backups of a schedule are not tried."""
+_LISTED = 5
+
+
+class _AttemptFailed(Exception):
+    """One chain could not be restored, and another one may be.
+
+    Attributes:
+        is_damage: whether an object is known to be damaged.
+        chunk: the WAL that could not be read, if that is the cause.
+    """
+
+    def __init__(self, problem: str, *, is_damage: bool, chunk: Chunk | None = None) -> None:
+        super().__init__(problem)
+        self.is_damage = is_damage
+        self.chunk = chunk
 
 
 class Restorer:
@@ -57,6 +88,7 @@ class Restorer:
         self._data = data
         self._workbench = workbench
         self._find_archivers = find_archivers
+        self._surveyor = Surveyor(backups)
 
     def _find_data(self, app: str) -> DataFacts:
         database = self._get_state().databases.get(app)
@@ -64,93 +96,150 @@ class Restorer:
             raise BackupMissing(f"database {short(app)!r} has not run yet, so its volume is not known")
         return database.data
 
-    async def list_ranges(self, app: str) -> Ranges:
-        """Handle RANGES. The target of a running archiver is not listed again, since that may take a minute."""
+    async def _survey(self, app: str, *, is_fresh: bool, schedule: str = "") -> Survey:
         state, data = self._get_state(), self._find_data(app)
-        live = find_live_copy(state, data.volume, state.volumes[data.volume].node_id)
-        ranges, problems = list[TimeRange](), {}
-        for schedule in list_archiving_schedules(state, data):
-            archiver = self._find_archivers(app).get(schedule.name)
-            present, catalog = (archiver and archiver.listing) or (None, None)
-            try:
-                archive = WalArchive(self._backups, schedule)
-                catalog = catalog or await archive.read_catalog()
-                for history in await _list_readable(archive, catalog):
-                    chains = await trio.to_thread.run_sync(catalog.list_chains, history)
-                    spans = [chain.seconds for chain in chains if chain.until_ms]
-                    if spans and archiver is not None and history == present and archiver.status.until_s:
-                        spans[-1] = spans[-1][0], max(spans[-1][1], math.floor(archiver.status.until_s))
-                    is_present = live is not None and (history.owner, history.line) == (archive.owner, live.line)
-                    ranges += [
-                        TimeRange(schedule=schedule.name, first_s=first_s, last_s=last_s, is_present=is_present)
-                        for first_s, last_s in spans
-                    ]
-            except StoreError as error:
-                problems[schedule.name] = str(error)
-        return Ranges(sorted(ranges, key=lambda each: each.first_s), problems)
+        volume = state.volumes[data.volume]
+        live = find_live_copy(state, volume.name, volume.node_id)
+        return await self._surveyor.survey(
+            [each for each in list_archiving_schedules(state, data) if schedule in ("", each.name)],
+            self._find_archivers(app),
+            namespace=volume.namespace,
+            line=None if live is None else live.line,
+            is_fresh=is_fresh,
+        )
+
+    def _choose(self, app: str, spans: Sequence[Span]) -> Choice | None:
+        state = self._get_state()
+        volume = state.volumes[self._find_data(app).volume]
+        live = find_live_copy(state, volume.name, volume.node_id)
+        has_data = live is not None and live.status == "present" and not is_away(state, live.node_id)
+        return choose_history(spans, has_data=has_data, now_s=clock.now_s())
+
+    async def _choose_latest(self, app: str, survey: Survey) -> Choice | None:
+        choice = self._choose(app, survey.spans)
+        if choice is None or not any(each.is_present and each.history.id == choice.history for each in survey.spans):
+            return choice
+        archiver = next(iter(self._find_archivers(app).values()), None)
+        if archiver is not None and await archiver.is_empty():
+            remedy = "for the data of a lost cluster, the schedule needs the name and the target that it had there"
+            return Choice(choice.history, f"the present database has no tables ({remedy})")
+        return choice
+
+    async def list_ranges(self, app: str) -> Ranges:
+        """Handle RANGES."""
+        survey = await self._survey(app, is_fresh=False)
+        choice = await self._choose_latest(app, survey)
+        chosen = [each for each in survey.spans if choice and not choice.doubt and each.history.id == choice.history]
+        latest = max(chosen, key=lambda each: each.last_s, default=None)
+        ranges = [_make_range(each, is_latest=each is latest) for each in survey.spans if not each.is_locked]
+        return Ranges(ranges, {**survey.explain_locked(survey.spans), **survey.failures})
 
     async def restore(self, request: RestoreRequest) -> Restored:
-        """Handle RESTORE."""
-        try:
-            schedule, archive, catalog, chain = await self._find_chain(request)
-            facts = _decode_facts(await archive.read(chain.base))
-            data = self._find_data(request.app)
-            spec, image = self._choose_image(request.app, data, facts)
-            restored = Restored(
-                schedule=schedule.name, backup=chain.backup, directory=facts.directory, major=facts.major, image=image
-            )
-            if request.dry_run:
-                return restored
-            if request.into == data.volume and image is None and facts.directory != data.directory:
-                raise DatabaseFailed(
-                    f"at that time the data was in /{facts.directory} of the volume, and the app now uses"
-                    f" /{data.directory}: give it the PGDATA and the mount path of that time first"
-                )
-            async with self._workbench.make_folder() as work, self._data.drafting(request.into, data.volume) as copy:
-                timeline = await _fetch_wal(
-                    archive, catalog, chain.cut(request.at_s), facts.segment_bytes, work / "wal"
-                )
-                async with self._backups.read(schedule.name, chain.backup) as pieces:
-                    await self._data.unpack(request.into, copy, pieces)
-                variables = {"DATA": locate(facts.directory), "PRELOADED": facts.preloaded}
-                async with self._workbench.open(spec, copy.name, work, **variables) as bench:
-                    owner = (await bench.run("print_owner", ROOT)).strip()
-                    target = _format_target(request.at_s) if request.at_s * 1000 <= chain.until_ms else ""
-                    await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target)
-        except StoreError as error:
-            raise BackupStoreFailed(str(error)) from error
-        return msgspec.structs.replace(restored, engine_name=copy.name)
-
-    async def _find_chain(self, request: RestoreRequest) -> tuple[BackupSchedule, WalArchive, Catalog, Chain]:
-        """Raises StoreError, too."""
-        schedules = list_archiving_schedules(self._get_state(), self._find_data(request.app))
-        failure, spans = None, list[tuple[int, int]]()
-        for schedule in (each for each in schedules if request.schedule in ("", each.name)):
-            if (archiver := self._find_archivers(request.app).get(schedule.name)) is not None:
-                with trio.move_on_after(_FLUSH_S):
-                    await archiver.flush()
-            try:
-                archive = WalArchive(self._backups, schedule)
-                catalog = await archive.read_catalog()
-                histories = await _list_readable(archive, catalog)
-            except StoreError as error:
-                failure = error
+        """Handle RESTORE. If a chain fails, those of older base backups and of other schedules are tried."""
+        survey = await self._survey(request.app, is_fresh=True, schedule=request.schedule)
+        spans, warnings = await self._select_spans(request, survey)
+        newest = max(spans, key=lambda each: each.last_s)
+        candidates = _iterate_candidates(survey, spans, request.at_s)
+        problems, unreadable, failures = list[str](), set[tuple[str, Chunk]](), list[str]()
+        reachable_ms = 0
+        while candidate := await trio.to_thread.run_sync(next, candidates, None):
+            source, chain = candidate
+            chunks = chain.cut(math.inf if request.at_s is None else request.at_s)
+            if failures.count(source.schedule) == _MOST_FAILURES:
                 continue
-            chains = [await trio.to_thread.run_sync(catalog.find_chain, each, request.at_s) for each in histories]
-            # Several have the time if another cluster writes to the target, too.
-            found = [(each.base.history.owner == archive.owner, each.base.at_ms, each) for each in chains if each]
-            if found:
-                return schedule, archive, catalog, max(found, key=lambda each: each[:2])[2]
-            for history in histories:
-                chains_of_history = await trio.to_thread.run_sync(catalog.list_chains, history)
-                spans += [chain.seconds for chain in chains_of_history if chain.until_ms]
-        if failure is not None:
-            raise failure
-        known = ", ".join(f"{_format_second(first)} to {_format_second(last)}" for first, last in sorted(spans)[-5:])
-        raise BackupMissing(
-            f"to: the archive cannot restore {_format_second(request.at_s)};"
-            f" {f'it has {known}' if known else 'it has no base backup that can be read'}"
+            if request.at_s is None and chain.seconds[1] < newest.last_s - SLACK_S:
+                reachable_ms = max(reachable_ms, _find_reach_ms(source, chain, unreadable))
+                continue
+            if any((source.schedule, chunk) in unreadable for chunk in chunks):
+                reachable_ms = max(reachable_ms, _find_reach_ms(source, chain, unreadable))
+                continue
+            try:
+                restored = await self._restore_chain(request, source, chain, chunks)
+            except _AttemptFailed as failure:
+                problems.append(f"schedule {short(source.schedule)}: {failure}")
+                if failure.chunk is not None:
+                    unreadable.add((source.schedule, failure.chunk))
+                    reachable_ms = max(reachable_ms, _find_reach_ms(source, chain, unreadable))
+                if not failure.is_damage:
+                    failures.append(source.schedule)
+                continue
+            used = f"{chain.backup} of schedule {short(source.schedule)} was used instead"
+            warnings += [f"{problem}; {used}" for problem in problems]
+            until_s, history = chain.until_ms / 1000, newest.history.id
+            return replace(
+                restored, until_s=until_s, history=history, origin=describe_origin(newest), warnings=warnings
+            )
+        message = "; ".join(problems[:_LISTED])
+        if reachable_ms:
+            command = _format_command(request, survey, f"{format_utc(reachable_ms // 1000)[:19]}Z", newest)
+            message += f". The time before that can be restored with `{command}`"
+        raise BackupStoreFailed(f"no base backup could be restored, and nothing was changed: {message}")
+
+    async def _select_spans(self, request: RestoreRequest, survey: Survey) -> tuple[list[Span], list[str]]:
+        """Return the readable spans of one history that have the requested time, and warnings about that choice."""
+        at_s, spans, warnings = request.at_s, survey.spans, list_problems(survey.failures)
+        if request.history and not (spans := [each for each in spans if each.history.id == request.history]):
+            raise _explain_absence(survey, f"history: the archive has no history {request.history!r}")
+        spans = [each for each in spans if at_s is None or _covers(survey, each, at_s)]
+        is_open = at_s is None and not request.history
+        choice = await self._choose_latest(request.app, survey) if is_open else self._choose(request.app, spans)
+        if choice is None:
+            wanted = "the latest time" if at_s is None else format_second(at_s)
+            raise _explain_absence(survey, f"to: the archive cannot restore {wanted}")
+        if choice.doubt and is_open:
+            raise _explain_doubt(request, survey, choice.doubt)
+        chosen = [each for each in spans if each.history.id == choice.history]
+        readable = [each for each in chosen if not each.is_locked]
+        lacks_end = max((each.last_s for each in readable), default=0) < max(each.last_s for each in chosen) - SLACK_S
+        if not readable or (at_s is None and lacks_end):
+            raise BackupMissing(f"passphrase: {'; '.join(list_problems(survey.explain_locked(chosen)))}")
+        if choice.doubt:
+            warnings.append(f"{choice.doubt}; the option history selects another one")
+        if choice.passed_over:
+            warnings.append(
+                f"history {choice.passed_over} was skipped: it is the present data, which began as an empty database"
+                " less than a day ago"
+            )
+        return readable, warnings
+
+    async def _restore_chain(
+        self, request: RestoreRequest, source: Source, chain: Chain, chunks: Sequence[Chunk]
+    ) -> Restored:
+        """Raises _AttemptFailed, too."""
+        try:
+            facts = await source.archive.read_facts(chain.base)
+        except StoreError as error:
+            raise _AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged)) from error
+        data, at_s = self._find_data(request.app), request.at_s
+        spec, image = self._choose_image(request.app, data, facts)
+        restored = Restored(
+            schedule=source.schedule, backup=chain.backup, directory=facts.directory, major=facts.major, image=image
         )
+        if request.into == data.volume and image is None and facts.directory != data.directory:
+            raise DatabaseFailed(
+                f"at that time the data was in /{facts.directory} of the volume, and the app now uses"
+                f" /{data.directory}: give it the PGDATA and the mount path of that time first"
+            )
+        if request.dry_run:
+            return restored
+        async with self._workbench.make_folder() as work, self._data.drafting(request.into, data.volume) as copy:
+            timeline = await _fetch_wal(source, chunks, facts.segment_bytes, work / "wal")
+            try:
+                async with self._backups.read(source.schedule, chain.backup) as pieces:
+                    await self._data.unpack(request.into, copy, pieces)
+            except ArchiveRefused as error:
+                raise _AttemptFailed(f"{chain.backup} is damaged: {error}", is_damage=True) from error
+            except (BackupMissing, BackupStoreFailed) as error:
+                raise _AttemptFailed(f"{chain.backup} cannot be read: {error}", is_damage=False) from error
+            variables = {"DATA": locate(facts.directory), "PRELOADED": facts.preloaded}
+            async with self._workbench.open(spec, copy.name, work, **variables) as bench:
+                target = _format_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
+                try:
+                    owner = (await bench.run("print_owner", ROOT)).strip()
+                    await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target)
+                except DatabaseFailed as error:
+                    raise _AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
+        return replace(restored, engine_name=copy.name)
 
     def _choose_image(self, name: str, data: DataFacts, facts: BaseFacts) -> tuple[AppSpec, ServerImage | None]:
         """Return a spec whose image opens a base backup, and that image if the app has another one now."""
@@ -169,24 +258,84 @@ class Restorer:
         )
 
 
-async def _list_readable(archive: WalArchive, catalog: Catalog) -> list[History]:
-    return [history for history in catalog.histories if await archive.can_read(history)]
+def _make_range(span: Span, *, is_latest: bool) -> TimeRange:
+    facts = span.facts
+    return TimeRange(
+        schedule=span.schedule,
+        first_s=span.first_s,
+        last_s=span.last_s,
+        is_present=span.is_present,
+        history=span.history.id,
+        line=span.history.line,
+        is_latest=is_latest,
+        cluster="" if facts is None else facts.cluster,
+        node="" if facts is None else facts.node,
+        size_bytes=None if facts is None else facts.size_bytes,
+    )
 
 
-def _decode_facts(data: bytes) -> BaseFacts:
-    try:
-        facts = msgspec.json.decode(data, type=BaseFacts)
-    except msgspec.DecodeError as error:
-        raise StoreError(f"the description of the base backup is damaged: {error}") from error
-    if facts.segment_bytes not in _SEGMENT_SIZES:
-        raise StoreError("the description of the base backup is damaged")
-    return msgspec.structs.replace(facts, directory="/".join(browsing.split_path(facts.directory)))
+def _covers(survey: Survey, span: Span, at_s: float) -> bool:
+    """A span begins with a whole second, and its base may be up to a second older."""
+    if span.first_s - 1 < at_s < span.first_s:
+        return survey.sources[span.schedule].catalog.find_chain(span.history, at_s) is not None
+    return span.first_s <= at_s <= span.last_s
 
 
-async def _fetch_wal(
-    archive: WalArchive, catalog: Catalog, chunks: Sequence[Chunk], segment_bytes: int, folder: Path
-) -> int:
-    """Write the files that a recovery reads, and return its last timeline. Raises StoreError."""
+def _iterate_candidates(survey: Survey, spans: Sequence[Span], at_s: float | None) -> Iterator[tuple[Source, Chain]]:
+    """Yield the chains that restore a time, newest base first; for the latest time, those that reach furthest first."""
+
+    def iterate(span: Span) -> Iterator[tuple[Source, Chain]]:
+        source = survey.sources[span.schedule]
+        return ((source, chain) for chain in source.catalog.iterate_chains_to(span.history, at_s))
+
+    def rank(candidate: tuple[Source, Chain]) -> tuple[int, int]:
+        return (candidate[1].until_ms if at_s is None else 0), candidate[1].base.at_ms
+
+    distinct = {(each.schedule, each.history): each for each in spans}
+    return heapq.merge(*map(iterate, distinct.values()), key=rank, reverse=True)
+
+
+def _find_reach_ms(source: Source, chain: Chain, unreadable: set[tuple[str, Chunk]]) -> int:
+    """Return the last time that a chain restores without unreadable WAL; 0 if that is not even a whole second."""
+    reach_ms = 0
+    for chunk, until_ms in chain.chunks:
+        if (source.schedule, chunk) in unreadable:
+            break
+        reach_ms = until_ms
+    return reach_ms if reach_ms // 1000 >= chain.seconds[0] else 0
+
+
+def _format_command(request: RestoreRequest, survey: Survey, to: str, span: Span) -> str:
+    command = f"hivemind database restore {in_command(request.app, survey.namespace)} --to {to}"
+    return f"{command} --history {span.history.id}{' --replace' * request.replaces}"
+
+
+def _list_unread(survey: Survey) -> list[str]:
+    return list_problems({**survey.explain_locked(survey.spans), **survey.failures})
+
+
+def _explain_absence(survey: Survey, problem: str) -> BackupMissing | BackupStoreFailed:
+    """Say what the archives have instead, and which of them cannot be read."""
+    if survey.failures and not survey.sources:
+        return BackupStoreFailed("; ".join(list_problems(survey.failures)))
+    readable = [each for each in survey.spans if not each.is_locked][-_LISTED:]
+    known = ", ".join(f"{describe_times(each)} of history {each.history.id}" for each in readable)
+    parts = problem, *_list_unread(survey), f"it has {known}" if known else "it has no base backup that can be read"
+    return (BackupStoreFailed if survey.failures else BackupMissing)("; ".join(parts))
+
+
+def _explain_doubt(request: RestoreRequest, survey: Survey, doubt: str) -> BackupMissing:
+    ends = {each.history.id: each for each in sorted(survey.spans, key=lambda each: each.last_s) if not each.is_locked}
+    ways = [
+        f"`{_format_command(request, survey, 'latest', span)}` restores {describe_origin(span)} up to"
+        f" {format_second(span.last_s)}"
+        for span in sorted(ends.values(), key=lambda each: each.last_s)[-_LISTED:]
+    ]
+    return BackupMissing("; ".join((f"history: expected one, because {doubt}", *_list_unread(survey), *ways)))
+
+
+async def _fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:
+    """Write the files that a recovery reads, and return its last timeline. Raises _AttemptFailed and VolumeError."""
     needed_bytes = sum(chunk.end - chunk.start for chunk in chunks)
     timeline, waiting, failures = chunks[-1].timeline, iter(chunks), list[Exception]()
 
@@ -198,18 +347,21 @@ async def _fetch_wal(
             )
         folder.mkdir()
         folder.chmod(0o755)
-        if forks := catalog.list_forks(chunks[-1].history, timeline):
+        if forks := source.catalog.list_forks(chunks[-1].history, timeline):
             _write_at(folder / name_history(timeline), 0, format_history(forks).encode(), None)
 
     async def fetch() -> None:
-        try:
-            for chunk in waiting:
-                if len(data := await archive.read(chunk)) != chunk.end - chunk.start:
-                    raise StoreError(f"{chunk.name} is damaged: it has {len(data)} bytes")
+        for chunk in waiting:
+            try:
+                data = await source.archive.read(chunk)
                 await trio.to_thread.run_sync(_write_chunk, folder, chunk, data, segment_bytes)
-        except (StoreError, OSError) as error:
-            failures.append(error)
-            nursery.cancel_scope.cancel()
+            except StoreError as error:
+                failures.append(_AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged), chunk=chunk))
+            except OSError as error:
+                failures.append(error)
+            if failures:
+                nursery.cancel_scope.cancel()
+                return
 
     with disk_errors("the restored WAL"):
         await trio.to_thread.run_sync(prepare)
@@ -241,7 +393,3 @@ def _write_at(path: Path, offset: int, data: bytes, size: int | None) -> None:
 
 def _format_target(at_s: float) -> str:
     return datetime.fromtimestamp(at_s, UTC).strftime("%Y-%m-%d %H:%M:%S.%f+00")
-
-
-def _format_second(at_s: float) -> str:
-    return f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"

@@ -282,6 +282,18 @@ class Server:
         """Commit a transaction that changes nothing. A recovery knows its target time only by a later commit."""
         await self._session.ask("SELECT pg_logical_emit_message(true, 'hivemind', '')")
 
+    async def measure_size(self) -> int:
+        """Return the size of all databases in bytes."""
+        async with self._open_other() as other:
+            return int(await other.ask("SELECT sum(pg_database_size(oid))::bigint FROM pg_database"))
+
+    async def has_tables(self) -> bool:
+        """Return whether any database has a table of its users. The files of `initdb` have numbers below 16384."""
+        files = "pg_database, pg_ls_dir('base/' || oid, true, false) AS file"
+        return bool(
+            await self._session.ask(f"SELECT 1 FROM {files} WHERE substring(file, '^[0-9]+')::bigint >= 16384 LIMIT 1")
+        )
+
     async def list_timelines(self) -> list[Timeline]:
         """Return the present timeline and its ancestors, oldest first."""
         try:

@@ -21,11 +21,13 @@ class ArchiveStatus(Struct, frozen=True, kw_only=True):
         until_s: up to which Unix time the target has all commits; None until it has a base backup for them.
         pending_bytes: the WAL that the target lacks.
         problem: why the last attempt has failed.
+        lag_s: the age of the oldest commit that the target may lack; None while no WAL is due, as in a first backup.
     """
 
     until_s: float | None = None
     pending_bytes: int = 0
     problem: str = ""
+    lag_s: float | None = None
 
 
 class ServerStatus(Struct, frozen=True, kw_only=True):
@@ -49,17 +51,27 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
 class TimeRange(Struct, frozen=True, kw_only=True):
     """Unix seconds, each of which the target of `schedule` can restore.
 
-    `is_present`: whether they belong to the data that the volume has now, and not to data that it has replaced.
+    Attributes:
+        is_present: whether they belong to the data that the volume has now, and not to data that it has replaced.
+        history, line: the `id` and the `line` of their `History`.
+        is_latest: whether a restore of the latest time takes this range.
+        cluster, node, size_bytes: as in the `BaseFacts` of the history's newest base.
     """
 
     schedule: str
     first_s: int
     last_s: int
     is_present: bool
+    history: str = ""
+    line: str = ""
+    is_latest: bool = False
+    cluster: str = ""
+    node: str = ""
+    size_bytes: int | None = None
 
 
 class Ranges(Struct, frozen=True):
-    """The ranges, oldest first, and by the key of the schedule why a target cannot be read."""
+    """The ranges, oldest first, and by the key of the schedule why a target, or a part of it, cannot be read."""
 
     ranges: list[TimeRange]
     problems: dict[str, str]
@@ -68,12 +80,18 @@ class Ranges(Struct, frozen=True):
 class RestoreRequest(Struct, frozen=True, kw_only=True):
     """Asks for a new copy of the volume `into` with the commits of a database up to the Unix time `at_s`.
 
-    `schedule` is "" for any. With `dry_run`, no copy is made.
+    Attributes:
+        at_s: None for the latest time.
+        history, schedule: "" for any.
+        replaces: whether the copy is for the live database.
+        dry_run: whether no copy is made.
     """
 
     app: str
-    at_s: float
+    at_s: float | None
     into: str
+    history: str = ""
+    replaces: bool = False
     schedule: str = ""
     dry_run: bool = False
 
@@ -84,6 +102,8 @@ class Restored(Struct, frozen=True, kw_only=True):
     Attributes:
         directory: as in `DataFacts`.
         image: opens the data; None if the app's present image does.
+        until_s: for the latest time, up to which Unix time it has all commits.
+        history, origin: the id of the history, and where that is from, in words.
     """
 
     engine_name: str = ""
@@ -92,6 +112,10 @@ class Restored(Struct, frozen=True, kw_only=True):
     directory: str
     major: int
     image: ServerImage | None = None
+    until_s: float = 0.0
+    history: str = ""
+    origin: str = ""
+    warnings: list[str] = []
 
 
 class ReceiveRequest(Struct, frozen=True, kw_only=True):

@@ -20,7 +20,8 @@ import trio
 
 from consensus.commands import ReportReversion
 from consensus.model.copy_record import is_pooled
-from consensus.queries.copy_records import describe_missing, find_live_copy, records_copies
+from consensus.queries.copy_records import find_live_copy, records_copies
+from consensus.queries.recovery import describe_missing
 from consensus.queries.undo import describe_keeping
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState

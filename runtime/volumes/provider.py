@@ -20,7 +20,8 @@ from consensus.model.copy_record import CopyName, DumpLoad, LiveCopy, is_pooled,
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_missing, find_live_copy, records_copies
+from consensus.queries.copy_records import find_live_copy, records_copies
+from consensus.queries.recovery import describe_missing
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups

@@ -14,6 +14,7 @@ class FakeDatabases:
     Attributes:
         statuses: by the key of the app. `problems` is by that of the schedule.
         image: what a restored database needs.
+        until_s: the latest time.
         fault: raised by all calls.
         restores: the requests, each with the node that has got it.
     """
@@ -23,6 +24,7 @@ class FakeDatabases:
         self.ranges: list[TimeRange] = []
         self.problems: dict[str, str] = {}
         self.image: ServerImage | None = None
+        self.until_s = 0.0
         self.fault: VolumeError | None = None
         self.restores: list[tuple[str, RestoreRequest]] = []
 
@@ -49,4 +51,6 @@ class FakeDatabases:
             directory="",
             major=15,
             image=self.image,
+            until_s=self.until_s,
+            history=request.history or "3f9a1c07",
         )

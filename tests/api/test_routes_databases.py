@@ -74,6 +74,9 @@ async def test_each_answer_has_the_present_state_of_the_archive(world: CopyWorld
     for archive, state in (
         (ArchiveStatus(), "starting"),
         (ArchiveStatus(until_s=NOW_S), "current"),
+        (ArchiveStatus(until_s=NOW_S, lag_s=59), "current"),
+        (ArchiveStatus(until_s=NOW_S, lag_s=61), "late"),
+        (ArchiveStatus(lag_s=61), "late"),
         (ArchiveStatus(until_s=NOW_S, problem="no route"), "failing"),
     ):
         world.databases.statuses["db"] = ServerStatus(commits="alone", archives={"nightly": archive})
@@ -90,12 +93,21 @@ async def test_a_silent_node_and_a_stopped_app_are_told_apart(world: CopyWorld, 
 
 
 async def test_ranges_come_with_the_problems_of_other_targets(world: CopyWorld, admin: Client) -> None:
-    world.databases.ranges = [
-        TimeRange(schedule="nightly", first_s=int(NOW_S - 600), last_s=int(NOW_S), is_present=True)
-    ]
+    origin = {"history": "3f9a1c07", "is_latest": True, "is_present": True, "size_bytes": 5}
+    times = {"first_s": int(NOW_S - 600), "last_s": int(NOW_S)}
+    world.databases.ranges = [TimeRange(schedule="nightly", cluster="c0", node="old", **times, **origin)]
     world.databases.problems = {"offsite": "no route"}
     shown = await admin.get("/databases/db/restore-ranges")
-    assert shown["ranges"] == [{"schedule": "nightly", "first": EARLIER, "last": format_utc(NOW_S), "is_present": True}]
+    assert shown["ranges"] == [
+        {
+            "schedule": "nightly",
+            "first": EARLIER,
+            "last": format_utc(NOW_S),
+            "cluster_id": "c0",
+            "node_id": "old",
+            **origin,
+        }
+    ]
     assert shown["problems"] == ["schedule offsite: no route"]
 
 

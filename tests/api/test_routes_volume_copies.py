@@ -16,7 +16,7 @@ from consensus.model.backup import BackupResult, BackupSpec, Dump, S3Target
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport
 from consensus.queries.alerts import raise_alert
-from consensus.queries.copy_records import describe_missing
+from consensus.queries.recovery import describe_missing
 from consensus.queries.stranded import describe_stranded
 from hivemind.recovery.lacks import list_lost_with_nodes
 from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S

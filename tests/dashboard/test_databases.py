@@ -29,14 +29,22 @@ _DATABASE = {
     "message": "",
     "archives": [_ARCHIVE],
 }
+_ORIGIN = {"history": "3f9a1c07", "is_latest": True, "cluster_id": "c1", "node_id": "node-9", "size_bytes": 8 << 20}
 _ANSWERS = {
     "/databases": {"databases": [_DATABASE]},
     "/databases/ledger": _DATABASE,
     "/databases/ledger/restore-ranges": {
-        "ranges": [{"schedule": "nightly", "first": _FIRST, "last": _LAST, "is_present": True}],
+        "ranges": [
+            {"schedule": "nightly", "first": _FIRST, "last": _LAST, "is_present": True, **_ORIGIN},
+            {"schedule": "nightly", "first": _LAST, "last": _LAST, "is_present": False, "history": "ffffffff"},
+        ],
         "problems": [],
     },
-    "/databases/ledger/restore": {"name": "ledger", "message": "Database ledger loses all later commits"},
+    "/databases/ledger/restore": {
+        "name": "ledger",
+        "message": "Database ledger loses all later commits",
+        "warnings": ["a backup is damaged"],
+    },
     "/databases/ledger/upgrade": {"id": "1", "warnings": []},
 }
 
@@ -66,8 +74,16 @@ def test_a_database_is_restored_and_its_upgrade_is_checked(open_page: Any, clust
     page.get_by_role("link", name="ledger").click()
     expect(page.get_by_role("table", name="archives")).to_contain_text(MARKUP)
 
+    expect(page.get_by_role("table", name="ranges")).to_contain_text(
+        re.compile("latest.*3f9a1c07.*c1.*node-9.*8.0 MiB")
+    )
+
     page.get_by_role("button", name="Restore").click()
     dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("--to latest")
+    expect(dialog).to_contain_text("a backup is damaged")
+    dialog.get_by_label("Restore to").select_option("time")
+    dialog.get_by_label("History").select_option("3f9a1c07")
     expect(dialog).to_contain_text("That is 2026-03-01 14:09:41 UTC")
     dialog.get_by_label("Restore into").select_option("replace")
     expect(dialog).to_contain_text("Database ledger loses all later commits")
@@ -79,6 +95,6 @@ def test_a_database_is_restored_and_its_upgrade_is_checked(open_page: Any, clust
     dialog.get_by_label("Image").fill("postgres:18")
     dialog.get_by_role("button", name="Check", exact=True).click()
     expect(page.get_by_text("Check started")).to_be_visible()
-    assert orders == [{"to": _LAST, "replace": True}, {"image": "postgres:18", "check": True}]
+    assert orders == [{"to": _LAST, "replace": True, "history": "3f9a1c07"}, {"image": "postgres:18", "check": True}]
     with cluster.client(1) as client:
         client.delete("/api/apps/ledger").raise_for_status()

@@ -80,7 +80,7 @@ def test_the_manual_is_followed(tmp_path: Path) -> None:
         walk.type(f"{_PSQL} 'CREATE TABLE orders AS SELECT generate_series(1, 1042) AS n'")
         walk.words["2026-03-01 14:02"] = datetime.now().astimezone().replace(tzinfo=None).isoformat(" ")
         drop = f"{_PSQL} 'DROP TABLE orders'"
-        walk.follow("postgres-recovery", "## Restoring a dropped table", "## Disaster recovery", drop)
+        walk.follow("postgres-recovery", "## Restoring a dropped table", "## Recovering from", drop)
         check_rows(walk)
         walk.wait_range(is_present=True, until_s=time.time())
 
@@ -88,9 +88,7 @@ def test_the_manual_is_followed(tmp_path: Path) -> None:
     with open_postgres_site(tmp_path / "new", 15, 18) as site, serve_s3(site.cluster.lab.place.observer) as store:
         walk = Walk(site, tmp_path / "new-home", store)
         walk.follow("postgres", "The examples use", "```console", _FILES)
-        walk.follow("postgres-recovery", "## Disaster recovery", "The new, empty database")
-        walk.words["2026-03-01T14:09:41Z"] = walk.wait_range(is_present=False)
-        walk.follow("postgres-recovery", "The new, empty database")
+        walk.follow("postgres-recovery", "## Disaster recovery")
         check_rows(walk)
 
         walk.wait_synchronous()

@@ -53,6 +53,8 @@ def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return the details of a volume, with its copies in place of the fields that only programs need."""
     shown = {key: value for key, value in row.items() if key not in _OF_COPIES and _DEFAULTS.get(key, ...) != value}
+    if recovery := shown.pop("recovery", None):
+        shown["recovery"] = recovery["message"]
     replication = row.get("replication")
     if replication is None:
         return shown

@@ -34,6 +34,8 @@ class AsyncDatabaseMethods(AsyncOperations):
         new_name: str | None = None,
         schedule: str | None = None,
         dry_run: bool | None = None,
+        history: str | None = None,
+        node: str | None = None,
     ) -> models.DatabaseRestore:
         """Restore a database to a point in time, from a base backup and the archived WAL.
 
@@ -41,7 +43,17 @@ class AsyncDatabaseMethods(AsyncOperations):
         live database restarts with it, and its present data is kept for an undo. The answer comes when the data is
         ready.
         """
-        body = given({"to": to, "replace": replace, "new_name": new_name, "schedule": schedule, "dry_run": dry_run})
+        body = given(
+            {
+                "to": to,
+                "replace": replace,
+                "new_name": new_name,
+                "schedule": schedule,
+                "dry_run": dry_run,
+                "history": history,
+                "node": node,
+            }
+        )
         return typed(await self.post_and_wait(f"/databases/{path_part(name)}/restore", body), models.DatabaseRestore)
 
     async def upgrade_database(self, name: str, image: str, *, check: bool | None = None) -> models.DatabaseUpgrade:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class MajorUpgrade(Struct, frozen=True, kw_only=True):
@@ -28,9 +28,11 @@ class WalArchive(Struct, frozen=True, kw_only=True):
     """The archive of a database's WAL in the target of a backup schedule.
 
     Attributes:
-        state: `current`, `starting` until it has a base backup, `failing`, or `unknown` while the server does not run.
+        state: `current`; `starting` until it has a base backup; `late` if it lacks a commit that is over a minute old;
+            `failing` after an error; or `unknown` while the server does not run.
         archived_until: up to which time the target has all commits.
         pending_bytes: the WAL that the target lacks.
+        lag_s: the age of the oldest commit that the target may lack, in seconds.
     """
 
     schedule: str
@@ -38,6 +40,7 @@ class WalArchive(Struct, frozen=True, kw_only=True):
     archived_until: str | None
     pending_bytes: int | None
     problem: str
+    lag_s: float | None = None
 
 
 class Database(Struct, frozen=True, kw_only=True):
@@ -76,19 +79,29 @@ class RestoreRange(Struct, frozen=True, kw_only=True):
     Attributes:
         is_present: whether they belong to the data that the database has now. Others are from before a restore or an
             upgrade, or from another cluster.
+        history: the id of one unbroken past of the data. Each restore, upgrade and new database begins another one.
+        is_latest: whether a restore to ``latest`` takes this range. None has it if the history must be named.
+        cluster_id: where the server ran at the history's last base backup; null if that is not known.
+        node_id: where the server ran at the history's last base backup; null if that is not known.
+        size_bytes: of its databases at that time.
     """
 
     schedule: str
     first: str
     last: str
     is_present: bool
+    history: str = ""
+    is_latest: bool = False
+    cluster_id: str | None = None
+    node_id: str | None = None
+    size_bytes: int | None = None
 
 
 class RestoreRanges(Struct, frozen=True, kw_only=True):
     """What the archives of a database can restore, oldest first.
 
     Attributes:
-        problems: why the targets of some schedules could not be read.
+        problems: why the targets of some schedules could not be read, and which times a passphrase does not open.
     """
 
     name: str
@@ -103,6 +116,7 @@ class DatabaseRestore(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the app that has the data, in `volume`.
         backup: the base backup on which the WAL was replayed.
+        warnings: about damaged backups that were passed over, and about other data that may have been meant.
     """
 
     name: str
@@ -112,6 +126,8 @@ class DatabaseRestore(Struct, frozen=True, kw_only=True):
     schedule: str
     backup: str
     message: str
+    history: str = ""
+    warnings: list[str] = field(default_factory=list)
 
 
 class DatabaseUpgrade(Struct, frozen=True, kw_only=True):

@@ -70,6 +70,21 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = field(default_factory=dict)
 
 
+class Recovery(Struct, frozen=True, kw_only=True):
+    """The backup that loses the least, if the volume's node is lost.
+
+    Attributes:
+        kind: `archive` for the WAL archive of a database, `files`, or `dump`.
+        data_at: the time of its data; null for an archive that keeps up with the commits.
+        message: all of this in words, with what would be lost.
+    """
+
+    kind: str
+    schedule: str
+    data_at: datetime | None
+    message: str
+
+
 class FailedMove(Struct, frozen=True, kw_only=True):
     """The last move of a volume, which was given up. `to` is empty if no node was found."""
 
@@ -190,6 +205,7 @@ class Volume(Struct, frozen=True, kw_only=True):
         failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
+        recovery: null if no schedule has made a backup of it.
     """
 
     name: str
@@ -215,6 +231,7 @@ class Volume(Struct, frozen=True, kw_only=True):
     failover: str = ""
     in_pool: bool = False
     replication: Replication | None = None
+    recovery: Recovery | None = None
 
 
 class VolumeUsage(Struct, frozen=True, kw_only=True):

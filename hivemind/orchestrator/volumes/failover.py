@@ -11,7 +11,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
 from consensus.queries.databases import explain_unconfirmed
-from consensus.queries.stranded import suggest_kept_copy
+from consensus.queries.stranded import suggest_kept_copy, suggest_recovery
 from consensus.queries.volume_groups import explain_held_failover, explain_outage, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases
@@ -132,7 +132,8 @@ def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> st
     name = merge_policies(state, group.volumes).volume
     cause = explain_outage(state, group) or "does not find the data"
     if failover.lacks_copy:
-        way = suggest_kept_copy(state, state.volumes[name]) or "see `hivemind help lost-data`"
+        ways = suggest_kept_copy(state, state.volumes[name]), suggest_recovery(state, state.volumes[name])
+        way = ", or ".join(filter(None, ways)) or "see `hivemind help lost-data`"
     else:
         way = f"accept the loss of newer data with `hivemind volume promote {in_command(name, group.namespace)}`"
     return (

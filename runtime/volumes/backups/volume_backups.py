@@ -73,7 +73,8 @@ class VolumeBackups:
     `unseal` decrypts secrets that are sealed for the cluster's members. `urls` checks guarded S3 endpoints; by
     default no address of a node is allowed. Without `commands`, schedules with a dump fail. `find_witness` is called
     just before a backup begins to read. `slots` limits restores, and apart from them downloads; the runner limits
-    backups and verifications.
+    backups and verifications. `verify_archive` checks a schedule's WAL archive, and gets the function that checks one
+    of its backups.
     """
 
     def __init__(
@@ -86,10 +87,12 @@ class VolumeBackups:
         commands: DumpCommands | None = None,
         find_witness: Callable[[BackupSpec], Awaitable[SnapshotWitness | None]] | None = None,
         slots: int = 1,
+        verify_archive: Callable[[BackupSchedule, Callable[[str], Awaitable[None]]], Awaitable[None]] | None = None,
     ) -> None:
         self._restores, self._downloads = Slots(slots), Slots(slots)
         self._keys = WritingKeys()
         self._find_witness = find_witness
+        self._verify_archive = verify_archive
         self._commands = commands
         self._urls = urls or UserUrls()
         self._data = data
@@ -201,7 +204,19 @@ class VolumeBackups:
         return last.number + 1
 
     async def verify(self, schedule: str) -> StoredBackup:
-        """Read the newest backup to its end, decrypt it, and check its checksum and its structure."""
+        """Read the newest backup to its end, decrypt it, and check its checksum and its structure.
+
+        For a database, first check all that restores from its WAL archive need. That also raises StoreError.
+        """
+        checked: set[str] = set()
+
+        async def check(name: str) -> None:
+            if name not in checked:
+                await self._check(schedule, name)
+                checked.add(name)
+
+        if self._verify_archive is not None and (row := self._state().backup_schedules.get(schedule)) is not None:
+            await self._verify_archive(row, check)
         while True:
             known = self._state().backup_schedules.get(schedule)
             stored = await self.stored(schedule)
@@ -211,7 +226,7 @@ class VolumeBackups:
                     raise BackupMissing(f"{good.stored}, which node {good.node_id} has stored, is not in the target")
                 if not stored:
                     raise BackupMissing("the target has no backup")
-                await self._check(schedule, stored[0].name)
+                await check(stored[0].name)
             except VolumeError:
                 # A new backup may have taken its place meanwhile.
                 if (await self.stored(schedule))[:1] == stored[:1] and self._state().backup_schedules[

@@ -134,7 +134,8 @@ def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_pat
     done, _ = restore_stored(tmp_path, with_key=False)
     commands = {lack.command.partition("    #")[0] for lack in (*done.lacks, *done.unreadable)}
     assert commands >= {
-        "hivemind volume restore data-volume FILE --node NODE",
+        # The schedule has made no backup yet, and may have made some since.
+        "hivemind volume backup-schedule restore encrypted --node NODE",
         "hivemind volume restore shop-data FILE --node NODE -n shop",
         "hivemind image push web:1 -n shop",
         "hivemind admin ca > ca.pem",
@@ -154,7 +155,9 @@ def test_a_recovery_lists_only_what_other_nodes_had() -> None:
     node = replace(state.nodes["old-1"], labels={"disk": "fast ssd"}, taints=[Taint("gpu")])
     schedule = state.backup_schedules["nightly"]
     good = replace(schedule, last_good=BackupResult(number=1, node_id="old-1", started_at_s=1, ended_at_s=2))
-    state = replace(state, nodes=state.nodes.set("old-1", node), backup_schedules=Map(nightly=good))
+    state = replace(
+        state, nodes=state.nodes.set("old-1", node), backup_schedules=state.backup_schedules.set("nightly", good)
+    )
     commands = {lack.command.partition("    #")[0] for lack in list_lost_with_nodes(state, ["other"])}
     assert commands >= {
         "hivemind node label NODE 'disk=fast ssd'",

@@ -121,6 +121,7 @@ class Scene:
         self.backups[-1].touch()
         self.archiver.add_base(moment, moment, number)
         await self.archiver.flush()
+        await self.archiver.prune()
 
     async def can_restore(self, at_s):
         """If the target offers the time, its WAL must be the server's."""
@@ -163,7 +164,7 @@ async def test_times_are_offered_from_the_first_base_on(scene):
 
 async def test_a_quiet_server_is_current_without_new_objects(scene, monkeypatch):
     monkeypatch.setattr(archiver_module, "_LOOK_S", 0.001)
-    monkeypatch.setattr(archiver_module, "PERIOD_S", 0.0)
+    monkeypatch.setattr(archiver_module, "ARCHIVE_PERIOD_S", 0.0)
     async with scene.archiving() as archiver:
         await scene.back_up()
         chunks, until_s = scene.list_chunks(), archiver.status.until_s
@@ -218,7 +219,7 @@ async def test_a_deleted_object_is_reported_once(scene):
         deleted.unlink()
         await scene.back_up()
         await scene.back_up()
-    assert scene.gaps == ["WAL was deleted from the target, so some times cannot be restored"]
+    assert scene.gaps == ["WAL was deleted from the target, so some times may be lost"]
     assert not await scene.can_restore(lost_s)
 
 
@@ -306,4 +307,4 @@ async def test_a_deleted_object_is_reported_after_an_interruption(scene, meanwhi
     if meanwhile == "the daemon restarts":
         async with scene.archiving() as archiver:
             await archiver.flush()
-    assert scene.gaps == ["WAL was deleted from the target, so some times cannot be restored"]
+    assert scene.gaps == ["WAL was deleted from the target, so some times may be lost"]

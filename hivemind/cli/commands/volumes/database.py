@@ -84,7 +84,11 @@ def info(session: Session, name: str) -> None:
             "from": _format_second(each["first"]),
             "to": _format_second(each["last"]),
             "schedule": each["schedule"],
-            "data": "present" if each["is_present"] else "earlier",
+            "data": ("present" if each["is_present"] else "earlier") + ", latest" * each.get("is_latest", False),
+            "history": each.get("history"),
+            "cluster": each.get("cluster_id"),
+            "node": each.get("node_id"),
+            "size": each.get("size_bytes") and format_size(each["size_bytes"]),
         }
         for each in row["ranges"]
     ]
@@ -100,13 +104,15 @@ def _format_second(text: str) -> str:
     return f"{datetime.fromisoformat(text).astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -> datetime:
-    """Return the time in UTC. One without a zone is in that of this machine."""
+def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -> datetime | None:
+    """Return the time in UTC, and None for the latest. One without a zone is in that of this machine."""
+    if text == "latest":
+        return None
     try:
         return datetime.fromisoformat(text.strip().replace(" UTC", "Z")).astimezone(UTC)
     except (ValueError, OverflowError, OSError):
         example = '"2026-03-01 14:02" or 2026-03-01T13:02:30Z'
-        raise click.BadParameter(f"expected a time such as {example}, got {text!r:.80}") from None
+        raise click.BadParameter(f"expected latest, or a time such as {example}, got {text!r:.80}") from None
 
 
 def _find_own(session: Session, name: str) -> tuple[Session, Row]:
@@ -154,8 +160,10 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
     required=True,
     callback=_parse_time,
     metavar="TIME",
-    help='Time to go back to, such as "2026-03-01 14:02"; local time unless it ends in Z or an offset.',
+    help='latest, or a time such as "2026-03-01 14:02", which is local unless it ends in Z or an offset.',
 )
+@click.option("--history", metavar="ID", help="History from `database info` (default: that of the newest real data).")
+@click.option("--node", help="Node for the data if the database's node is lost (default: any).")
 @click.option("--replace", "replaces", is_flag=True, help="Give the data to the live database, which restarts.")
 @click.option("--name", "new_name", help="Name of the new app and its volume (default: NAME-restored).")
 @click.option("--schedule", help="Backup schedule whose target is read (default: any that has the time).")
@@ -165,7 +173,9 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
 def restore(
     session: Session,
     name: str,
-    to: datetime,
+    to: datetime | None,
+    history: str | None,
+    node: str | None,
     replaces: bool,
     new_name: str | None,
     schedule: str | None,
@@ -175,24 +185,37 @@ def restore(
     """Restore a database to a point in time.
 
     By default, a new app without a network gets the data, and the live database is not touched. `database undo` takes
-    --replace back.
+    --replace back. After the loss of a node or a cluster, `--to latest --replace` recovers all archived commits.
     """
     if replaces and new_name is not None:
         raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
     schedule = schedule and session.add_namespace(schedule)
     session, row = _find_own(session, name)
     path = f"/databases/{path_part(row['name'])}/restore"
-    body = {"to": to.isoformat(), "replace": replaces, "new_name": new_name, "schedule": schedule}
-    print_remark(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
+    body = {
+        "to": "latest" if to is None else to.isoformat(),
+        "replace": replaces,
+        "new_name": new_name,
+        "schedule": schedule,
+    }
+    # Servers of earlier versions refuse these fields.
+    body |= {key: value for key, value in (("history", history), ("node", node)) if value is not None}
+    if to is not None:
+        print_remark(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
     if dry_run or replaces:
-        plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
+        plan = print_warnings(
+            session.output, session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
+        )
         if dry_run:
             show(session.output, plan)
             return
+        if plan.get("history"):
+            # The choice could change while the question waits.
+            body["history"] = plan["history"]
         print_remark(escape_controls(plan["message"]))
         confirm("Replace the data?", yes=yes)
     before = _fetch_app(session, row["name"]) if replaces else None
-    answer = session.ask(lambda client: copy_data(client, path, body))
+    answer = print_warnings(session.output, session.ask(lambda client: copy_data(client, path, body)))
     if before is not None:
         _finish_replacement(session, before, answer)
     else:

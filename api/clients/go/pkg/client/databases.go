@@ -27,7 +27,7 @@ func (c *Client) RestoreRanges(ctx context.Context, name string) (*types.Restore
 func (c *Client) RestoreDatabase(
 	ctx context.Context, name string, database *types.DatabaseRestore,
 ) (*types.DatabaseRestore, error) {
-	body := without(database, "backup", "message", "name", "namespace", "restored_to", "volume")
+	body := without(database, "backup", "message", "name", "namespace", "restored_to", "volume", "warnings")
 	return one[types.DatabaseRestore](withoutTimeLimit(ctx), c, post, "/databases/"+part(name)+"/restore", body)
 }
 

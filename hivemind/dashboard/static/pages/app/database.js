@@ -31,7 +31,11 @@ const RANGES = [
   { title: "From", value: (range) => range.first, show: (range) => exactly(range.first) },
   { title: "To", value: (range) => range.last, show: (range) => exactly(range.last) },
   { title: "Schedule", value: (range) => range.schedule },
-  { title: "Data", value: (range) => (range.is_present ? "present" : "earlier") },
+  { title: "Data", value: (range) => (range.is_present ? "present" : "earlier") + (range.is_latest ? ", latest" : "") },
+  { title: "History", value: (range) => range.history, show: (range) => html`<code>${range.history}</code>` },
+  { title: "Cluster", value: (range) => range.cluster_id },
+  { title: "Node", value: (range) => range.node_id },
+  { title: "Size", value: (range) => range.size_bytes, show: (range) => bytes(range.size_bytes), number: true },
 ];
 
 /** @param {any} database @param {string} [rest] */
@@ -73,7 +77,7 @@ function Archives({ database }) {
     ${isReadable &&
     html`<${Panel} title="Times that can be restored" actions=${found?.ranges.length > 0 && html`<${Restore} database=${database} ranges=${found.ranges} />`}>
       ${found?.problems.map((/** @type {string} */ message) => html`<${Problem} key=${message} error=${{ message }} />`)}
-      <${Table} plain label="ranges" rows=${found?.ranges} error=${error} columns=${RANGES} id=${(/** @type {any} */ one) => `${one.schedule} ${one.first} ${one.is_present}`}
+      <${Table} plain label="ranges" rows=${found?.ranges} error=${error} columns=${RANGES} id=${(/** @type {any} */ one) => `${one.schedule} ${one.first} ${one.history}`}
         empty=${html`<${Empty} title="None yet."><p>The first range begins when a base backup is done.</p><//>`} />
     <//>`}`;
 }
@@ -90,6 +94,11 @@ function toUtc(value) {
   return Number.isNaN(date.getTime()) ? "" : date.toISOString().replace(".000Z", "Z");
 }
 
+const POINTS = /** @type {[string, string][]} */ ([
+  ["latest", "The end of the archive"],
+  ["time", "A point in time"],
+]);
+
 const PLACES = /** @type {[string, string][]} */ ([
   ["beside", "A new app beside the live database"],
   ["replace", "The live database, which loses all later commits"],
@@ -98,14 +107,16 @@ const PLACES = /** @type {[string, string][]} */ ([
 /** @param {{database: any, ranges: any[]}} props */
 function Restore({ database, ranges }) {
   const { name, namespace } = database;
-  const { values, field, reset } = useFields({ time: "", place: "beside", name: "" });
-  const [time, replace, newName] = [toUtc(values.time), values.place === "replace", values.name.trim()];
-  const body = { to: time, replace, ...(!replace && newName ? { new_name: newName } : {}) };
-  const flags = replace ? ["--replace"] : newName ? ["--name", newName] : [];
-  const latest = ranges.map((range) => range.last).sort().at(-1);
+  const { values, field, reset } = useFields({ point: "latest", time: "", history: "", place: "beside", name: "" });
+  const isLatest = values.point === "latest";
+  const [time, replace, newName] = [isLatest ? "latest" : toUtc(values.time), values.place === "replace", values.name.trim()];
+  const body = { to: time, replace, ...(values.history ? { history: values.history } : {}), ...(!replace && newName ? { new_name: newName } : {}) };
+  const flags = [...(values.history ? ["--history", values.history] : []), ...(replace ? ["--replace"] : newName ? ["--name", newName] : [])];
+  const latest = ranges.find((range) => range.is_latest)?.last ?? ranges.map((range) => range.last).sort().at(-1);
+  const histories = new Map(ranges.map((range) => [range.history, `${range.history}, until ${exactly(range.last)}`]));
   const run = async () => {
     const restored = post(pathOf(database, "/restore"), body).then((answer) => {
-      note(answer.message);
+      note([answer.message, ...answer.warnings].join(". "));
       return answer;
     });
     await (replace ? restored : goAfter(restored, (answer) => to("apps", answer.name, "", namespace)));
@@ -113,7 +124,9 @@ function Restore({ database, ranges }) {
   return html`<${Action} needs="POST /databases/{app_name}/restore" namespace=${namespace} label="Restore" confirm=${replace ? "Replace" : "Restore"} kind=${replace ? "danger" : ""}
     title=${`Restore ${name} to a point in time`} opened=${() => reset({ time: toLocalField(latest) })} run=${run}
     command=${["database", "restore", name, "--to", time || "TIME", ...flags, ...inNamespace(namespace)]}>
-    ${field("time", "Time", { type: "datetime-local", required: true, more: { step: 1, autofocus: true }, hint: `In the time zone of this browser.${time && ` That is ${time.replace("T", " ").replace("Z", " UTC")}.`}` })}
+    ${field("point", "Restore to", { type: "choice", options: POINTS })}
+    ${!isLatest && field("time", "Time", { type: "datetime-local", required: true, more: { step: 1 }, hint: `In the time zone of this browser.${time && ` That is ${time.replace("T", " ").replace("Z", " UTC")}.`}` })}
+    ${histories.size > 1 && field("history", "History", { type: "choice", options: [["", "That of the newest real data"], ...histories] })}
     ${field("place", "Restore into", { type: "choice", options: PLACES })}
     ${!replace && field("name", "Name of the new app", { hint: `Leave empty for ${name}-restored.` })}
     ${time && html`<${RestorePlan} key=${JSON.stringify(body)} database=${database} body=${body} />`}
@@ -130,7 +143,8 @@ function RestorePlan({ database, body }) {
   }, []);
   if (!answer) return html`<${Loading} />`;
   if (answer.error) return html`<${Problem} error=${answer.error} />`;
-  return html`<p class=${body.replace ? "warning" : ""}>${prose(answer.plan.message)}.</p>`;
+  return html`<p class=${body.replace ? "warning" : ""}>${prose(answer.plan.message)}.</p>
+    ${answer.plan.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}`;
 }
 
 /** @param {{database: any, app: any}} props */

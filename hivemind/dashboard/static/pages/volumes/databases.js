@@ -11,7 +11,7 @@ import { Table } from "../../parts/table.js";
 /** Lags and archives change without an event. */
 export const FOLLOW_DATABASES = { every: 3 };
 
-const TONES = /** @type {Record<string, string>} */ ({ synchronous: "good", alone: "busy", waiting: "bad", current: "good", failing: "bad" });
+const TONES = /** @type {Record<string, string>} */ ({ synchronous: "good", alone: "busy", waiting: "bad", current: "good", late: "bad", failing: "bad" });
 
 /** @param {{database: any}} props */
 export const Protection = ({ database }) => html`<${Status} of=${database.protection} tone=${TONES[database.protection]} why=${database.message} />`;

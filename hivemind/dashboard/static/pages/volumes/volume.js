@@ -44,6 +44,7 @@ export function Volume({ name, tab }) {
       <${Facts} rows=${[
         ["Status", volume.status && html`<${DataStatus} volume=${volume} />`],
         ["Data", volume.type === "local" && volume.node_id && !volume.message && may("GET /volumes/{volume_name}/usage", namespace) && html`<${Used} path=${`/volumes/${part(name)}/usage${query}`} />`],
+        ["Recovery", volume.recovery && `From ${volume.recovery.message}`],
         ["Size limit", sizeOf(volume)],
         ["Type", volume.in_pool ? "local, in the storage pool" : volume.type],
         ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "not assigned until an app mounts it"],

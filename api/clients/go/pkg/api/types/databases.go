@@ -33,13 +33,16 @@ type Database struct {
 // WalArchive is the archive of a database's WAL in the target of a backup schedule.
 type WalArchive struct {
 	Schedule string `json:"schedule"`
-	// State: current, starting until it has a base backup, failing, or unknown while the server does not run.
+	// State: current; starting until it has a base backup; late if it lacks a commit that is over a minute old; failing
+	// after an error; or unknown while the server does not run.
 	State string `json:"state"`
 	// ArchivedUntil: up to which time the target has all commits.
 	ArchivedUntil string `json:"archived_until"`
 	// PendingBytes: the WAL that the target lacks.
 	PendingBytes *int   `json:"pending_bytes"`
 	Problem      string `json:"problem"`
+	// LagS: the age of the oldest commit that the target may lack, in seconds.
+	LagS *float64 `json:"lag_s"`
 }
 
 // MajorUpgrade is the running or the last major upgrade.
@@ -60,7 +63,7 @@ type RestoreRanges struct {
 	Name      string         `json:"name"`
 	Namespace string         `json:"namespace"`
 	Ranges    []RestoreRange `json:"ranges"`
-	// Problems: why the targets of some schedules could not be read.
+	// Problems: why the targets of some schedules could not be read, and which times a passphrase does not open.
 	Problems []string `json:"problems"`
 }
 
@@ -73,11 +76,22 @@ type RestoreRange struct {
 	// IsPresent: whether they belong to the data that the database has now. Others are from before a restore or an
 	// upgrade, or from another cluster.
 	IsPresent bool `json:"is_present"`
+	// History: the id of one unbroken past of the data. Each restore, upgrade and new database begins another one.
+	History string `json:"history"`
+	// IsLatest: whether a restore to latest takes this range. None has it if the history must be named.
+	IsLatest bool `json:"is_latest"`
+	// ClusterID: where the server ran at the history's last base backup; null if that is not known.
+	ClusterID string `json:"cluster_id"`
+	// NodeID: where the server ran at the history's last base backup; null if that is not known.
+	NodeID string `json:"node_id"`
+	// SizeBytes: of its databases at that time.
+	SizeBytes *int `json:"size_bytes"`
 }
 
 // DatabaseRestore is the time to which a database goes back.
 type DatabaseRestore struct {
-	// To: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then.
+	// To: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then. latest is the
+	// end of the archive.
 	To string `json:"to"`
 	// Replace: whether the live database gets that data. By default a new app and a new volume get it.
 	Replace bool `json:"replace,omitempty"`
@@ -87,6 +101,10 @@ type DatabaseRestore struct {
 	Schedule string `json:"schedule,omitempty"`
 	// DryRun: only check that the time can be restored.
 	DryRun bool `json:"dry_run,omitempty"`
+	// History: that of a range; by default the one with the newest real data, and not that of a new, empty database.
+	History string `json:"history,omitempty"`
+	// Node: gets the data if the database's node is lost; by default any.
+	Node string `json:"node,omitempty"`
 	// Name: the app that has the data, in Volume.
 	Name       string `json:"name,omitempty"`
 	Namespace  string `json:"namespace,omitempty"`
@@ -95,6 +113,8 @@ type DatabaseRestore struct {
 	// Backup: the base backup on which the WAL was replayed.
 	Backup  string `json:"backup,omitempty"`
 	Message string `json:"message,omitempty"`
+	// Warnings: about damaged backups that were passed over, and about other data that may have been meant.
+	Warnings []string `json:"warnings,omitempty"`
 
 	rest string // of a newer server
 }

@@ -40,6 +40,8 @@ type StoredVolume struct {
 	InPool bool `json:"in_pool"`
 	// Replication: the copies as they are; null if the volume is to have none, and is not being moved.
 	Replication *Replication `json:"replication"`
+	// Recovery: null if no schedule has made a backup of it.
+	Recovery *Recovery `json:"recovery"`
 }
 
 // Replication is the copies of a volume. Volumes that are mounted together have the same.
@@ -124,6 +126,17 @@ type LastFailover struct {
 	LagS float64 `json:"lag_s"`
 	// MostLostS: the same if that machine was only cut off, and went on serving.
 	MostLostS float64 `json:"most_lost_s"`
+}
+
+// Recovery is the backup that loses the least, if the volume's node is lost.
+type Recovery struct {
+	// Kind: archive for the WAL archive of a database, files, or dump.
+	Kind     string `json:"kind"`
+	Schedule string `json:"schedule"`
+	// DataAt: the time of its data; null for an archive that keeps up with the commits.
+	DataAt *time.Time `json:"data_at"`
+	// Message: all of this in words, with what would be lost.
+	Message string `json:"message"`
 }
 
 // NewVolume is a new volume.

@@ -1,0 +1,171 @@
+"""Reads which histories and times the archives of a database have, in the targets of all its schedules."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import BackupSchedule
+from consensus.model.namespace import in_command, short
+from consensus.model.quantity import size_text
+from runtime.databases.archive import WalArchive
+from runtime.databases.archiver import Archiver
+from runtime.databases.catalog import Base, BaseFacts, Catalog, History
+from runtime.databases.histories import Span
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.volume_backups import VolumeBackups
+
+log = structlog.get_logger()
+
+_FLUSH_S = 60.0
+_FACTS_S = 10.0
+"""How long a list of ranges waits for their origins. It must also come while the target hangs."""
+_MOST_CACHED_FACTS = 1000
+
+
+@dataclass(frozen=True)
+class Source:
+    """The archive in the target of one schedule."""
+
+    schedule: str
+    archive: WalArchive
+    catalog: Catalog
+
+
+@dataclass
+class Survey:
+    """`sources` and `failures` are by the key of the schedule. `spans` has those of all sources, oldest first."""
+
+    namespace: str
+    sources: dict[str, Source] = field(default_factory=dict)
+    failures: dict[str, str] = field(default_factory=dict)
+    spans: list[Span] = field(default_factory=list)
+
+    def explain_locked(self, spans: Iterable[Span]) -> dict[str, str]:
+        """Return by schedule which of `spans` its passphrase does not open, and the remedy."""
+        locked, problems = [each for each in spans if each.is_locked], {}
+        for name in sorted({each.schedule for each in locked}):
+            times = ", ".join([describe_times(each) for each in locked if each.schedule == name][-3:])
+            has_one = self.sources[name].archive.is_encrypted
+            cause = "that its passphrase does not open" if has_one else "that is encrypted, and it has no passphrase"
+            command = (
+                f"hivemind volume backup-schedule update {in_command(name, self.namespace)} --passphrase-file FILE"
+            )
+            problems[name] = f"its target has an archive {cause} ({times}): set the right passphrase with `{command}`"
+        return problems
+
+
+def format_second(at_s: float) -> str:
+    return f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
+
+
+def describe_times(span: Span) -> str:
+    return f"{format_second(span.first_s)} to {format_second(span.last_s)}"
+
+
+def describe_origin(span: Span) -> str:
+    """Return the history of a span, and where it is from as far as that is known."""
+    parts, facts = ["the present data"] if span.is_present else [], span.facts
+    if facts is not None and facts.cluster:
+        parts.append(f"node {facts.node[:64]} of cluster {facts.cluster[:64]}")
+    if facts is not None and facts.size_bytes is not None:
+        parts.append(size_text(facts.size_bytes))
+    return f"history {span.history.id}" + (f" ({', '.join(parts)})" if parts else "")
+
+
+def list_problems(problems: Mapping[str, str]) -> list[str]:
+    return [f"schedule {short(name)}: {problem}" for name, problem in problems.items()]
+
+
+class Surveyor:
+    def __init__(self, backups: VolumeBackups) -> None:
+        self._backups = backups
+        self._facts: dict[Base, BaseFacts] = {}
+
+    async def survey(
+        self,
+        schedules: Sequence[BackupSchedule],
+        archivers: Mapping[str, Archiver],
+        *,
+        namespace: str,
+        line: str | None,
+        is_fresh: bool,
+    ) -> Survey:
+        """`line` is that of the volume's present data.
+
+        With `is_fresh`, running archivers first send the newest commits. Otherwise their targets are not listed again,
+        since that may take a minute.
+        """
+        survey = Survey(namespace)
+
+        async def read(schedule: BackupSchedule) -> None:
+            try:
+                source, spans = await self._read(schedule, archivers.get(schedule.name), line, is_fresh)
+            except StoreError as error:
+                survey.failures[schedule.name] = str(error)
+            else:
+                survey.sources[schedule.name] = source
+                survey.spans += spans
+
+        async with trio.open_nursery() as nursery:
+            for schedule in schedules:
+                nursery.start_soon(read, schedule)
+        survey.spans.sort(key=lambda each: (each.first_s, each.schedule))
+        return survey
+
+    async def _read(
+        self, schedule: BackupSchedule, archiver: Archiver | None, line: str | None, is_fresh: bool
+    ) -> tuple[Source, list[Span]]:
+        if archiver is not None and is_fresh:
+            with trio.move_on_after(_FLUSH_S):
+                await archiver.flush()
+        present, catalog = (archiver and not is_fresh and archiver.listing) or (None, None)
+        archive = WalArchive(self._backups, schedule)
+        source, spans = Source(schedule.name, archive, catalog or await archive.read_catalog()), list[Span]()
+        locked = {each for each in source.catalog.histories if not await archive.can_read(each)}
+        deadline_s = math.inf if is_fresh else trio.current_time() + _FACTS_S
+        for history in source.catalog.histories:
+            facts = None if history in locked else await self._read_facts(source, history, deadline_s)
+            is_present = (history.owner, history.line) == (archive.owner, line)
+            found = await trio.to_thread.run_sync(_list_spans, source, history)
+            if found and archiver is not None and history == present and archiver.status.until_s:
+                found[-1] = replace(found[-1], last_s=max(found[-1].last_s, math.floor(archiver.status.until_s)))
+            spans += [replace(each, facts=facts, is_present=is_present, is_locked=history in locked) for each in found]
+        return source, spans
+
+    async def _read_facts(self, source: Source, history: History, deadline_s: float) -> BaseFacts | None:
+        """Return those of the newest base that has readable ones. A restore reports the others, if it needs them."""
+        if len(self._facts) > _MOST_CACHED_FACTS:
+            self._facts.clear()
+        for base in list(await trio.to_thread.run_sync(source.catalog.map_bases, history))[:-3:-1]:
+            if base not in self._facts:
+                with trio.move_on_at(deadline_s):
+                    try:
+                        self._facts[base] = await source.archive.read_facts(base)
+                    except StoreError as error:
+                        log.info("base_not_described", schedule=source.schedule, reason=str(error))
+            if base in self._facts:
+                return self._facts[base]
+        return None
+
+
+def _list_spans(source: Source, history: History) -> list[Span]:
+    catalog = source.catalog
+    return [
+        Span(
+            schedule=source.schedule,
+            history=history,
+            first_s=chain.seconds[0],
+            last_s=chain.seconds[1],
+            first_forks=tuple(catalog.list_forks(history, chain.base.timeline)),
+            last_forks=tuple(catalog.list_forks(history, chain.end[0])),
+        )
+        for chain in catalog.list_chains(history)
+        if chain.until_ms
+    ]

@@ -1,0 +1,187 @@
+"""Reads a schedule's WAL archive back, so that damage is found before a restore needs the objects.
+
+Each range is proved by its first base backup and all of its WAL, and by the newest base, which restores try first.
+Other bases only make restores faster. What cannot be read gets a `Damage`, which takes it out of the ranges.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+
+import trio
+
+from consensus.encoding.timestamp import format_utc
+from runtime.databases.archive import ObjectDamaged, WalArchive
+from runtime.databases.archiver import Archiver
+from runtime.databases.catalog import Base, Catalog, Chunk, Damage, Entry, History
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import ArchiveRefused, VolumeError
+
+CheckBackup = Callable[[str], Awaitable[None]]
+"""Reads the backup of that name to its end. Raises ArchiveRefused if it is damaged, and other kinds of VolumeError."""
+
+_FLUSH_S = 60.0
+_PARALLEL_READS = 4
+_PROBLEMS_SHOWN = 3
+
+
+async def verify_archive(
+    archive: WalArchive, *, line: str | None, check_backup: CheckBackup, archiver: Archiver | None
+) -> None:
+    """Check the histories that the schedule has written. `line` is that of the volume's present data.
+
+    Raises:
+        ArchiveRefused: objects are damaged or missing. A running archiver then repairs what it can, and orders a base.
+        StoreError, VolumeError: the target cannot be read.
+    """
+    problems = []
+    if archiver is not None:
+        await _flush(archiver)
+    reader = _Reader(archive, check_backup)
+    try:
+        catalog = await reader.read_all()
+        for history in await reader.list_own(catalog):
+            for gap, problem in await trio.to_thread.run_sync(_list_gaps, catalog, history, history.line == line):
+                problems.append(problem)
+                await archive.mark_damaged(gap)
+    finally:
+        # Also after a failure, since some objects may have been marked by then.
+        loss = "" if archiver is None else await archiver.review()
+    if problems := [*reader.problems, *problems] or ([loss] if loss else []):
+        more = f"; and {len(problems) - _PROBLEMS_SHOWN} more" if len(problems) > _PROBLEMS_SHOWN else ""
+        raise ArchiveRefused(f"the WAL archive is incomplete: {'; '.join(problems[:_PROBLEMS_SHOWN])}{more}")
+
+
+async def _flush(archiver: Archiver) -> None:
+    """Let the archiver record a backup that has just ended."""
+    with trio.move_on_after(_FLUSH_S):
+        await archiver.flush()
+
+
+class _Reader:
+    """Reads each needed object once.
+
+    Attributes:
+        problems: a sentence for each object that was found damaged.
+    """
+
+    def __init__(self, archive: WalArchive, check_backup: CheckBackup) -> None:
+        self.problems: list[str] = []
+        self._archive = archive
+        self._check_backup = check_backup
+        self._done: set[Entry] = set()
+
+    async def list_own(self, catalog: Catalog) -> list[History]:
+        histories = sorted({*catalog.histories, *(each.history for each in catalog.damaged)})
+        return [each for each in histories if each.owner == self._archive.owner and await self._archive.can_read(each)]
+
+    async def read_all(self) -> Catalog:
+        """Return the catalog, once all that it offers has been read."""
+        catalog = await self._archive.read_catalog()
+        if await self._revive(catalog):
+            catalog = await self._archive.read_catalog()
+        while True:
+            found, failure = len(self.problems), None
+            needed = await trio.to_thread.run_sync(_list_needed, catalog, await self.list_own(catalog))
+            # One base at a time, since each may be as large as the volume.
+            for kind, readers in ((Base, 1), (Chunk, _PARALLEL_READS)):
+                entries = [each for each in needed if isinstance(each, kind) and each not in self._done]
+                failure = failure or await self._read_each(catalog, entries, readers)
+            if failure is None and len(self.problems) == found:
+                return catalog
+            # Without the damaged objects, others may be needed. And one that cannot be read may just have expired.
+            catalog = await self._archive.read_catalog()
+            if failure is not None and _exists(catalog, failure[0]):
+                raise failure[1]
+
+    async def _revive(self, catalog: Catalog) -> bool:
+        """Remove the marks of objects that have been repaired. Returns whether there were any."""
+        own, repaired = await self.list_own(catalog), []
+        for entry in (each for each in catalog.damaged if each.history in own and not _is_gap(each)):
+            try:
+                await self._read(catalog, entry)
+            except (StoreError, VolumeError):
+                continue  # It keeps its mark, and has been reported before.
+            self._done.add(entry)
+            repaired.append(Damage(entry))
+        await self._archive.remove(repaired)
+        return bool(repaired)
+
+    async def _read_each(
+        self, catalog: Catalog, entries: Iterable[Entry], readers: int
+    ) -> tuple[Entry, Exception] | None:
+        """Mark the damaged ones. Returns the first one that fails in another way, with its error."""
+        waiting, failures = iter(entries), list[tuple[Entry, Exception]]()
+
+        async def read() -> None:
+            for entry in waiting:
+                try:
+                    await self._read_or_mark(catalog, entry)
+                except (StoreError, VolumeError) as error:
+                    failures.append((entry, error))
+                if failures:
+                    return
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(readers):
+                nursery.start_soon(read)
+        return failures[0] if failures else None
+
+    async def _read_or_mark(self, catalog: Catalog, entry: Entry) -> None:
+        try:
+            await self._read(catalog, entry)
+        except (ObjectDamaged, ArchiveRefused) as error:
+            self.problems.append(str(error))
+            try:
+                await self._archive.mark_damaged(entry)
+            except StoreError as failure:
+                raise ArchiveRefused(f"{error}; it cannot be marked as such: {failure}") from failure
+        self._done.add(entry)
+
+    async def _read(self, catalog: Catalog, entry: Entry) -> None:
+        if not isinstance(entry, Base):
+            await self._archive.read(entry)
+            return
+        await self._archive.read_facts(entry)
+        if (backup := catalog.find_backup(entry)) is not None:
+            await self._check_backup(backup)
+
+
+def _exists(catalog: Catalog, entry: Entry) -> bool:
+    return entry in catalog and (not isinstance(entry, Base) or catalog.find_backup(entry) is not None)
+
+
+def _is_gap(entry: Entry) -> bool:
+    return isinstance(entry, Chunk) and entry.start == entry.end
+
+
+def _list_needed(catalog: Catalog, histories: Iterable[History]) -> list[Entry]:
+    """Return the objects that prove the ranges, the newest of each history first. Forks have only their names."""
+    needed: list[Entry] = []
+    for history in histories:
+        newest = next(catalog.iterate_chains_to(history, None), None)
+        for chain in filter(None, (newest, *reversed(catalog.list_chains(history)))):
+            needed += [chain.base, *(chunk for chunk, _ in chain.chunks)]
+    return list(dict.fromkeys(needed))
+
+
+def _list_gaps(catalog: Catalog, history: History, is_present: bool) -> list[tuple[Chunk, str]]:
+    """Return the places at which WAL is missing, each with a sentence.
+
+    A gap that has a mark was reported before. It still counts if no base backup of the present data follows it.
+    """
+    chains, ends = catalog.list_chains(history), catalog.map_ends(history)
+    marked = [each for each in catalog.damaged if isinstance(each, Chunk) and each.history == history]
+    last = max((*ends.items(), *((each.timeline, each.end) for each in marked)), default=None)
+    if last is None:
+        return []
+    if not chains:
+        return [(Chunk(history, *last, last[1]), "no base backup belongs to its WAL")] if is_present else []
+    gaps, is_cut = [], is_present and all(chain.end < last for chain in chains)
+    for chain in (each for each in chains if each.end < last):
+        timeline, position = chain.end
+        is_known = any(each.timeline == timeline and each.start <= position <= each.end for each in marked)
+        if not is_known or (is_cut and chain is chains[-1]):
+            since = format_utc((chain.until_ms or chain.base.at_ms) / 1000)
+            gaps.append((Chunk(history, timeline, position, position), f"WAL is missing after {since}"))
+    return gaps

@@ -1,0 +1,149 @@
+"""All advice for a lost database names the same way back, and that is the one which loses the least."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from api.views.survival import MachineLoss
+from api.views.volume import volume_item
+from consensus import commands
+from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Dump, S3Target
+from consensus.model.database import DataFacts
+from consensus.queries.recovery import describe_missing
+from consensus.queries.stranded import describe_stranded
+from hivemind.recovery.lacks import list_lost_with_nodes
+from runtime.databases.services import TimeRange
+from runtime.volumes.backups.names import backup_name
+from tests.api.conftest import NOW_S, Client
+from tests.api.copied_volumes import CopyWorld, mount
+
+LATEST = "hivemind database restore db -n default --to latest --replace"
+BUCKET = S3Target(bucket="store")
+
+
+@pytest.fixture
+async def world() -> CopyWorld:
+    made = await CopyWorld().start()
+    await made.fill("data", pooled=True)
+    await made.deploy("db", replicas=1, image="postgres:15", database="postgres", volumes=mount("data"))
+    line = made.fsm.state.live_copies["data@node-1"].line
+    data = DataFacts(volume="data", major=15, line=line, superuser="pg")
+    await made.do(commands.ReportDatabase("db", "node-1", data))
+    return made
+
+
+async def schedule(world: CopyWorld, name: str, target: Any = BUCKET, *, is_dump: bool = False) -> None:
+    dump = Dump(app="db", preset="postgres") if is_dump else None
+    spec = BackupSpec(name=name, volume="data", schedule="@daily", target=target, dump=dump)
+    await world.do(commands.CreateBackupSchedule(spec))
+
+
+def with_backups(state: Any, **times_s: float) -> Any:
+    for name, at_s in times_s.items():
+        result = BackupResult(number=1, node_id="node-1", started_at_s=at_s, ended_at_s=at_s)
+        row = replace(state.backup_schedules[name], last_good=result)
+        state = replace(state, backup_schedules=state.backup_schedules.set(name, row))
+    return state
+
+
+def list_advice(state: Any) -> list[str]:
+    volume, (task,) = state.volumes["data"], state.list_app_tasks("db")
+    (lack,) = (each.command for each in list_lost_with_nodes(state, []) if "volume data" in each.what)
+    message = volume_item(state, volume, []).message
+    return [lack, message, describe_stranded(state, task), describe_missing(state, volume, "node-1")]
+
+
+def describe_fate(state: Any) -> str:
+    loss = MachineLoss(state, "node-1", voters=["node-1"], homeless={}, find_copies=lambda volume: None)
+    return next(each.message for each in loss.list_fates([], [state.volumes["data"]]) if each.kind == "volume")
+
+
+@pytest.mark.parametrize(("files", "dumps"), [("a", "z"), ("z", "a")])
+@pytest.mark.parametrize(
+    ("archived_s", "dumped_s", "best"),
+    [(None, 900, "archive"), (950, 900, "archive"), (800, 900, "dump"), (0, 900, "dump"), (0, 50, "files")],
+)
+async def test_all_advice_takes_the_newest_data(
+    world: CopyWorld, files: str, dumps: str, archived_s: int | None, dumped_s: int, best: str
+) -> None:
+    await schedule(world, files)
+    await schedule(world, dumps, is_dump=True)
+    await world.do(commands.ReportArchives("db", {} if archived_s is None else {files: archived_s}))
+    await world.lose("node-1")
+    state, name = with_backups(world.fsm.state, **{files: 100, dumps: dumped_s}), dumps if best == "dump" else files
+    for advice in list_advice(state):
+        found = re.findall(r"hivemind database restore [^`#]*--replace|backup-schedule restore \w+", advice)
+        assert found == [LATEST if best == "archive" else f"backup-schedule restore {name}"], advice
+    shown, at_s = (
+        volume_item(state, state.volumes["data"], []).recovery,
+        {"dump": dumped_s, "files": 100}.get(best, archived_s),
+    )
+    assert shown is not None
+    assert (shown.kind, shown.schedule, shown.data_at) == (best, name, at_s and format_utc(at_s))
+    assert ("WAL archive" in describe_fate(state)) == (best == "archive")
+    assert ("last 30 s" in describe_fate(state)) == ("last 30 s" in shown.message) == (archived_s is None)
+
+
+async def test_a_bucket_is_better_than_a_directory_of_the_lost_node(world: CopyWorld) -> None:
+    await schedule(world, "local", DirectoryTarget(path="/backups"))
+    await world.lose("node-1")
+    state = with_backups(world.fsm.state, local=100)
+    assert all(LATEST in advice for advice in list_advice(state))
+    assert "if other nodes mount /backups" in list_advice(state)[2]
+    assert "unless /backups is on another machine" in describe_fate(state)
+    await schedule(world, "dumps", is_dump=True)
+    *without_node, on_node = list_advice(with_backups(world.fsm.state, local=100, dumps=50))
+    assert all("restore dumps" in advice for advice in without_node)
+    assert LATEST in on_node
+
+
+async def test_a_backup_of_the_state_may_be_older_than_the_first_base_backup(world: CopyWorld) -> None:
+    await schedule(world, "dumps", is_dump=True)
+    await schedule(world, "nightly")
+    state = with_backups(world.fsm.state, dumps=50)
+    assert list_advice(state)[0].startswith(LATEST)
+    assert "WAL archive" not in describe_fate(state)
+
+
+async def test_the_stored_alert_is_that_of_earlier_versions_until_all_nodes_are_upgraded(world: CopyWorld) -> None:
+    await schedule(world, "dumps", is_dump=True)
+    await schedule(world, "nightly")
+    state = with_backups(world.fsm.state, dumps=50, nightly=100)
+    state = replace(state, cluster=replace(state.cluster, feature_level=5))
+    assert "backup-schedule restore dumps" in describe_missing(state, state.volumes["data"], "node-1")
+
+
+async def test_latest_restores_a_database_whose_node_is_lost(world: CopyWorld, admin: Client) -> None:
+    await schedule(world, "nightly")
+    await world.lose("node-1")
+    world.databases.until_s = NOW_S - 20
+    body = {"to": "latest", "replace": True, "node": "node-3", "history": "0123abcd"}
+    status, answer = await admin.send("POST", "/databases/db/restore", body)
+    assert (status, answer["restored_to"], answer["history"]) == (200, format_utc(NOW_S - 20), "0123abcd")
+    [(node_id, request)] = world.databases.restores
+    assert (node_id, request.at_s, world.fsm.state.volumes["data"].node_id) == ("node-3", None, "node-3")
+    status, error = await admin.send("POST", "/databases/db/restore", {**body, "history": "newest"})
+    assert (status, error["message"].partition(":")[0]) == (400, "history")
+
+
+@pytest.mark.parametrize("dump", ["", "postgres"])
+@pytest.mark.parametrize("later_s", [-5, 60])
+async def test_a_restore_of_a_backup_says_when_the_archive_reaches_further(
+    world: CopyWorld, admin: Client, dump: str, later_s: int
+) -> None:
+    await schedule(world, "nightly")
+    await schedule(world, "dumps", is_dump=True)
+    last_s = int(NOW_S) - 600 + later_s
+    world.databases.ranges = [
+        TimeRange(schedule="nightly", first_s=0, last_s=last_s, is_present=False, history="0123abcd", is_latest=True),
+        TimeRange(schedule="nightly", first_s=0, last_s=int(NOW_S), is_present=True, history="ffffffff", line="other"),
+    ]
+    backup = backup_name("data", began_s=NOW_S - 600, number=1, compression="zstd", sealed=False, dump=dump)
+    preview = await admin.get(f"/volumes/data/replacement?schedule={'dumps' if dump else 'nightly'}&backup={backup}")
+    command = f"`hivemind database restore db -n default --to {format_utc(last_s)[:19]}Z --history 0123abcd --replace`"
+    assert (command in preview["message"], "WAL archive" in preview["message"]) == (later_s > 0, later_s > 0)

@@ -1,0 +1,126 @@
+"""The state and the alert of an archive follow the age of the oldest unarchived commit, whatever holds it up."""
+
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+
+from consensus import commands
+from consensus.model.alert import AlertKind
+from consensus.model.backup import BackupSpec, S3Target
+from consensus.model.database import DataFacts
+from runtime.databases.archiving import LATE_S, Archiving
+from runtime.volumes.backups.names import backup_name
+from tests.api.copied_volumes import CopyWorld, mount
+from tests.runtime.databases.simulated_archive import Bucket, SlowStore, TimedServer, make_backups, run_threads_inline
+from tests.runtime.databases.test_archiver import OWNER
+
+pytestmark = pytest.mark.slow
+NOTICED_S = 10
+"""The archiver looks for commits every 5 s, and the alert is checked every 2 s."""
+
+
+class Site:
+    def __init__(self, world, data):
+        self.world, self.data, self.bucket, self.server = world, data, Bucket(), TimedServer()
+        self.has_session, self._session = True, trio.CancelScope()
+        self.archiving = Archiving(
+            "db",
+            world.fsm.state.apps["db"].spec,
+            node_id="node-1",
+            fsm=world.fsm,
+            proposer=world.proposer,
+            backups=make_backups(partial(SlowStore, self.bucket)),
+            get_problem=lambda: "" if self.has_session else "the login has failed",
+        )
+
+    @property
+    def status(self):
+        return self.archiving.status["nightly"]
+
+    @property
+    def is_reported(self):
+        state = self.world.fsm.state
+        has_alert = AlertKind.ARCHIVE_LATE.id_of("db") in state.alerts
+        assert has_alert == ("nightly" in state.databases["db"].late_archives)
+        return has_alert
+
+    async def keep_sessions(self):
+        while True:
+            with trio.CancelScope() as self._session:
+                if self.has_session:
+                    await self.archiving.keep_archivers(self.server, self.data, lambda: self.data)
+            await trio.sleep(1)
+
+    async def lose_sessions(self):
+        while True:
+            self._session.cancel()
+            await trio.sleep(20)
+
+    async def end_backup(self):
+        about = {"compression": "zstd", "sealed": False, "owner": OWNER, "line": self.data.line}
+        name, moment = backup_name("data", began_s=0, number=1, **about), await self.server.read_moment()
+        self.bucket.objects[""][name] = b""
+        self.archiving.archivers["nightly"].add_base(moment, moment, 1)
+        await self.world.do(commands.EndBackup(name="nightly", number=1, stored=name))
+
+
+@asynccontextmanager
+async def open_site(monkeypatch, *, backup_s=10):
+    run_threads_inline(monkeypatch)
+    world = await CopyWorld().start()
+    await world.fill("data", pooled=True)
+    await world.deploy("db", replicas=1, image="postgres:15", database="postgres", volumes=mount("data"))
+    data = DataFacts(volume="data", major=15, line=world.fsm.state.live_copies["data@node-1"].line, superuser="pg")
+    await world.do(commands.ReportDatabase("db", "node-1", data))
+    spec = BackupSpec(name="nightly", volume="data", schedule="@daily", target=S3Target(bucket="store"))
+    await world.do(commands.CreateBackupSchedule(spec))
+    site = Site(world, data)
+    async with trio.open_nursery() as site.nursery:
+        site.nursery.start_soon(site.keep_sessions)
+        site.nursery.start_soon(site.archiving.keep_alerts)
+        await trio.sleep(backup_s)
+        assert not site.is_reported
+        await site.end_backup()
+        await trio.sleep(NOTICED_S)
+        assert (site.status.until_s is not None, site.is_reported) == (True, False)
+        yield site
+        site.nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("loses_sessions", [False, True])
+@pytest.mark.parametrize("fault", ["hanging", "failing", "no session"])
+async def test_the_lag_is_that_of_the_oldest_commit(autojump_clock, monkeypatch, fault, loses_sessions):
+    async with open_site(monkeypatch) as site:
+        site.bucket.mode, site.has_session = ("up", False) if fault == "no session" else (fault, True)
+        if fault == "no session":
+            site._session.cancel()
+        if loses_sessions:
+            site.nursery.start_soon(site.lose_sessions)
+        site.nursery.start_soon(site.server.keep_committing)
+        for _ in range(40):
+            await trio.sleep(5)
+            true_s = site.server.measure_lag_s()
+            assert true_s <= site.status.lag_s + 0.5 < true_s + NOTICED_S
+            if abs(true_s - LATE_S) > NOTICED_S:
+                assert site.is_reported == (true_s > LATE_S)
+        assert site.is_reported
+        if fault == "hanging" and not loses_sessions:
+            assert site.status.pending_bytes >= 10 * LATE_S
+
+        site.bucket.mode, site.has_session = "up", True
+        await trio.sleep(45)
+        assert not site.is_reported
+
+
+async def test_without_commits_a_hanging_target_lacks_nothing(autojump_clock, monkeypatch):
+    async with open_site(monkeypatch) as site:
+        site.bucket.mode = "hanging"
+        await trio.sleep(2 * LATE_S)
+        assert (site.status.lag_s < NOTICED_S, site.is_reported) == (True, False)
+
+
+async def test_a_long_first_backup_is_not_late(autojump_clock, monkeypatch):
+    async with open_site(monkeypatch, backup_s=3 * LATE_S) as site:
+        assert site.status.lag_s < NOTICED_S

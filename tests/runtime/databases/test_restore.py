@@ -1,0 +1,179 @@
+"""Which objects a restore reads from real directories, when some are damaged. A stub stands for PostgreSQL."""
+
+import itertools
+import math
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from consensus import clock, commands
+from consensus.model.backup import BackupSpec, DirectoryTarget
+from consensus.model.database import DataFacts
+from runtime.databases.archive import WalArchive
+from runtime.databases.catalog import Base, BaseFacts, Chunk
+from runtime.databases.restore import Restorer
+from runtime.databases.services import RestoreRequest
+from runtime.volumes import sealing
+from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups.names import backup_name
+from runtime.volumes.results import ArchiveRefused, VolumeError
+from tests.api.copied_volumes import CopyWorld, mount
+
+pytestmark = pytest.mark.slow
+SEGMENT, START_S, SYSTEM = 1 << 20, 1_700_000_000, str(1_600_000_000 << 32)
+FACTS = BaseFacts(
+    major=15, image="postgres:15", directory="", preloaded="", segment_bytes=SEGMENT, cluster="c0", node="old"
+)
+
+
+class Parts:
+    """The backups, the volumes and the workbench of a node. A whole backup is empty."""
+
+    def __init__(self, root):
+        self.root, self.passphrase, self.owner, self.wal = root, None, "abcdef", {}
+
+    def mark_owner(self, schedule):
+        return self.owner
+
+    def open_store(self, spec, folder=""):
+        return DirectoryStore(str(self.root), f"{spec.name}/{folder}")
+
+    def find_passphrase(self, spec):
+        return self.passphrase
+
+    @asynccontextmanager
+    async def read(self, schedule, name):
+        yield (self.root / schedule / name).read_bytes()
+
+    @asynccontextmanager
+    async def drafting(self, name, like):
+        yield SimpleNamespace(name="copy")
+
+    async def unpack(self, name, copy, pieces):
+        if pieces:
+            raise ArchiveRefused("not a whole archive")
+
+    @asynccontextmanager
+    async def make_folder(self):
+        (folder := self.root / f"work{len(list(self.root.iterdir()))}").mkdir()
+        yield folder
+
+    @asynccontextmanager
+    async def open(self, spec, engine_name, work, **variables):
+        self.wal = {path.name: path.read_bytes()[:1] for path in (work / "wal").iterdir()}
+        yield self
+
+    async def run(self, function, user, **variables):
+        return ""
+
+
+class Site:
+    async def start(self, root, *schedules):
+        self.world, self.parts = await CopyWorld().start(), Parts(root)
+        await self.world.fill("data", pooled=True)
+        await self.world.deploy("db", replicas=1, image="postgres:15", database="postgres", volumes=mount("data"))
+        self.line = self.world.fsm.state.live_copies["data@node-1"].line
+        data = DataFacts(volume="data", major=15, line=self.line, superuser="pg")
+        await self.world.do(commands.ReportDatabase("db", "node-1", data))
+        for name in schedules:
+            spec = BackupSpec(name=name, volume="data", schedule="@daily", target=DirectoryTarget(path=str(root)))
+            await self.world.do(commands.CreateBackupSchedule(spec))
+        self.restorer = Restorer(lambda: self.world.fsm.state, self.parts, self.parts, self.parts, lambda app: {})
+        return self
+
+    async def write(self, schedule, bases, chunks=3, *, line="", system=SYSTEM, start_s=START_S):
+        """Each chunk has 100 s, and each base is at the beginning of the chunk with its number."""
+        archive = WalArchive(self.parts, self.world.fsm.state.backup_schedules[schedule])
+        history = await archive.name_history(line or self.line, system)
+        await archive.prepare()
+        for n in range(chunks):
+            chunk = Chunk(history, 1, n * SEGMENT, (n + 1) * SEGMENT, (start_s + 100 * (n + 1)) * 1000)
+            await archive.write(chunk, bytes([n + 1]) * SEGMENT)
+        for n in bases:
+            base = Base(history, 1, n * SEGMENT, n * SEGMENT, (start_s + 100 * n) * 1000, n + 1)
+            await archive.write(base, msgspec.json.encode(FACTS))
+            about = {"compression": "zstd", "sealed": False, "owner": history.owner, "line": history.line}
+            (self.parts.root / schedule / backup_name("data", began_s=0, number=n + 1, **about)).touch()
+        return history
+
+    async def restore(self, at_s=None, **more):
+        return await self.restorer.restore(RestoreRequest(app="db", at_s=at_s, into="data", replaces=True, **more))
+
+
+@pytest.fixture(autouse=True)
+def quick_keys(monkeypatch):
+    monkeypatch.setattr(sealing, "OPERATIONS", 1)
+    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+
+
+@pytest.mark.parametrize("at_s", [None, START_S + 250])
+async def test_any_two_damaged_objects_are_avoided_if_a_whole_chain_is_left(tmp_path, at_s):
+    site = await Site().start(tmp_path, "nightly", "weekly")
+    await site.write("nightly", bases=(1, 2))
+    await site.write("weekly", bases=(0,))
+
+    def list_needed(schedule, first):
+        folder = tmp_path / schedule
+        bases = *folder.glob(f"*-{first + 1}.*.tar.zst"), *folder.glob(f"wal/*.base.*.{first + 1}.zst")
+        return {*bases, *sorted(folder.glob("wal/*.wal.*"))[first:]}
+
+    chains = [list_needed("nightly", 2), list_needed("nightly", 1), list_needed("weekly", 0)]
+    for paths in itertools.combinations(sorted(set().union(*chains)), 2):
+        if chains[0].isdisjoint(paths):
+            continue
+        saved = {path: path.read_bytes() for path in paths}
+        for path in paths:
+            path.write_bytes(b"x")
+        if any(chain.isdisjoint(paths) for chain in chains):
+            restored = await site.restore(at_s)
+            assert site.parts.wal[max(site.parts.wal)] == b"\3"
+            assert any(path.name in restored.warnings[0] for path in paths)
+            assert restored.until_s == START_S + 300
+        else:
+            with pytest.raises(VolumeError, match=r"is damaged.*nothing was changed|nothing was changed.*is damaged"):
+                await site.restore(at_s)
+        for path, data in saved.items():
+            path.write_bytes(data)
+
+
+async def test_latest_does_not_silently_end_earlier(tmp_path):
+    site = await Site().start(tmp_path, "nightly", "weekly")
+    history = await site.write("nightly", bases=(0,))
+    await site.write("weekly", bases=(0,), chunks=1)
+    max(tmp_path.glob("nightly/wal/*.wal.*")).write_bytes(b"x")
+    command = f"database restore db -n default --to 2023-11-14T22:16:40Z --history {history.id} --replace`"
+    with pytest.raises(VolumeError, match=command):
+        await site.restore()
+    assert (await site.restore(START_S + 200, history=history.id)).schedule == "nightly"
+
+
+@pytest.mark.parametrize("passphrase", [b"wrong", None])
+async def test_a_wrong_passphrase_is_not_a_missing_archive(tmp_path, passphrase):
+    site = await Site().start(tmp_path, "nightly")
+    site.parts.passphrase, site.parts.owner = b"right", "000000"
+    lost = await site.write("nightly", bases=(0,), line="aaaaaaaaaa")
+    site.parts.passphrase, site.parts.owner, now_s = passphrase, "abcdef", math.floor(clock.now_s())
+    new = await site.write("nightly", bases=(0,), system=str(now_s - 400 << 32), start_s=now_s - 400)
+    times = "2023-11-14 22:13:20 UTC to 2023-11-14 22:18:20 UTC"
+    found = await site.restorer.list_ranges("db")
+    assert [(each.history, each.is_latest) for each in found.ranges] == [(new.id, False)]
+    assert times in found.problems["nightly"]
+    for at_s in (None, START_S + 50, START_S - 50):
+        with pytest.raises(VolumeError, match=f"passphrase.*{times}.*--passphrase-file"):
+            await site.restore(at_s)
+
+    site.parts.passphrase = b"right"
+    restored = await site.restore()
+    assert (restored.history, "node old of cluster c0" in restored.origin) == (lost.id, True)
+
+
+async def test_a_history_is_selected_by_its_id(tmp_path):
+    site = await Site().start(tmp_path, "nightly")
+    present, other = [await site.write("nightly", bases=(0,), line=line) for line in ("", "aaaaaaaaaa")]
+    for at_s in (None, START_S + 50):
+        assert (await site.restore(at_s)).history == present.id
+        assert (await site.restore(at_s, history=other.id)).history == other.id
+    with pytest.raises(VolumeError, match=f"history: .*no history '00000000'.*{other.id}"):
+        await site.restore(history="00000000")
