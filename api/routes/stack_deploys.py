@@ -1,11 +1,15 @@
-"""The deploys of a stack: list, get, cancel."""
+"""The deploys of a stack: list, get, cancel, deploy again."""
 
 from __future__ import annotations
 
+from msgspec import Struct
+from msgspec.structs import asdict
+
 from api.dispatch.call import Call
 from api.formats.apply.execution import rehearse_plan
-from api.formats.apply.submission import replanning
-from api.formats.compose.rollbacks import prepare_rollback
+from api.formats.apply.submission import Timeout, replanning
+from api.formats.compose.deploying import StackAnswer
+from api.formats.compose.rollbacks import prepare_rollback, return_to_deploy
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing
@@ -16,6 +20,12 @@ from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.queries.stack_deploys import find_checkpoint, list_deploys
 from consensus.rights.access import Access, Need
+
+
+class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The options of a rollback. The body may be left out. `timeout`: as for a deploy."""
+
+    timeout: Timeout | None = None
 
 
 async def list_stack_deploys(call: Call) -> Response:
@@ -32,11 +42,20 @@ async def get_stack_deploy(call: Call) -> Response:
 
 
 async def cancel_stack_deploy(call: Call) -> Response:
-    """Cancel an open deploy, and roll the stack back. A running migration is awaited. A first deploy only ends."""
+    """Cancel an open deploy, which rolls the stack back. A running migration is awaited."""
     stack = _require_deploy(call).stack
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
     await replanning(call, stack, lambda: _cancel(call))
     return _describe(call, _require_deploy(call))
+
+
+async def redeploy_stack(call: Call) -> Response:
+    """Roll a stack back to a retained deploy, by a new atomic deploy of its version. The data in volumes stays."""
+    body = await call.decode_body(StackRedeployBody) if await call.has_body() else StackRedeployBody()
+    stack = _require_deploy(call).stack
+    call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
+    done = await replanning(call, stack, lambda: return_to_deploy(call, _require_deploy(call), body.timeout or 0.0))
+    return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))
 
 
 async def _cancel(call: Call) -> None:
@@ -63,7 +82,8 @@ def _require_deploy(call: Call) -> StackDeploy:
         raise InvalidRequest(f"number: expected the number of a deploy, got {number[:40]!r}")
     row = call.state.stack_deploys.get(make_deploy_id(stack, int(number)))
     if row is None:
-        raise NotFound(f"stack {stack!r} has no deploy {number}")
+        known = ", ".join(str(each.number) for each in list_deploys(call.state, stack)) or "none"
+        raise NotFound(f"stack {stack!r} has no deploy {number}; the retained ones are: {known}")
     return row
 
 
@@ -93,6 +113,16 @@ ROUTES = (
         access=Access.SELF,
         handler=cancel_stack_deploy,
         answer=StackDeployDetail,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/deploys/{number}/redeploy",
+        access=Access.SELF,
+        handler=redeploy_stack,
+        body=StackRedeployBody,
+        answer=StackAnswer,
         batchable=False,
         replicated=False,
     ),

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
-from typing import Annotated
 
 import msgspec
 import trio
-from msgspec import Meta, Struct
+from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.containers.app_logs import LogSource
@@ -17,12 +15,12 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.apply.deploying import refuse_other_users
 from api.formats.apply.execution import DeployedObject
-from api.formats.apply.submission import Timeout, replanning
+from api.formats.apply.submission import replanning
 from api.formats.apply.substitutions import name_references
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
-from api.formats.compose.rollbacks import return_to_deploy, undo_last_deploy
+from api.formats.compose.rollbacks import undo_last_deploy
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
 from api.formats.helm.releases import find_release_secret
@@ -62,14 +60,10 @@ class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
         checkpoint: from the answer of the deploy. The request is refused if another deploy has followed.
         failed: the apps and jobs that have failed. Nothing is done unless the deploy has changed one of them that
             worked before. An empty list stands for a failure of the deploy itself.
-        to: the number of a retained deploy. Its version is deployed again, atomically.
-        timeout: with `to`, as for a deploy.
     """
 
     checkpoint: str | None = None
     failed: list[str] | None = None
-    to: Annotated[int, Meta(ge=1)] | None = None
-    timeout: Timeout | None = None
 
 
 def _visible(context: ReadContext, name: str) -> bool:
@@ -134,23 +128,18 @@ def parse_stack_name(text: str) -> str:
 
 
 async def revert_stack(call: Call) -> Response:
-    """Roll back the apps, jobs and network policies that the last deploy has changed, or return to an earlier deploy.
+    """Roll back the apps, jobs and network policies that the last deploy has changed.
 
-    The data in volumes stays as it is. Without `failed` and `to`, a second request undoes the first.
+    The data in volumes stays as it is. Without `failed`, a second request undoes the first.
     """
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
     require_visible_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
-    if body.to is None:
-        done = await replanning(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
-    elif body.checkpoint is not None or body.failed is not None:
-        raise InvalidRequest("to: expected neither `checkpoint` nor `failed` with it")
-    else:
-        done = await replanning(call, name, partial(return_to_deploy, call, name, body.to, body.timeout or 0.0))
+    done = await replanning(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
     if done is None:
         return Response(StackAnswer(name=name, message="There was nothing to roll back", objects=[], warnings=[]))
-    return Response(StackAnswer(name=name, message="Stack rollback started", **asdict(replace(done, checkpoint=None))))
+    return Response(StackAnswer(name=name, message="Stack rollback started", **asdict(done)))
 
 
 async def read_compose_file(call: Call) -> Response:

@@ -48,7 +48,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
         protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
-        deploy: the newest deploy; null if the stack has none on record.
+        last_deploy: the newest deploy; null if the stack has none on record.
     """
 
     name: str
@@ -62,7 +62,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
     message: str = ""
     protection: Protection = "stateless"
     deployed_at: str | None = None
-    deploy: StackDeploySummary | None = None
+    last_deploy: StackDeploySummary | None = None
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
@@ -147,7 +147,7 @@ def _describe_empty_stack(
         updated_at=format_utc(0.0 if pipeline is None else pipeline.updated_at_s),
         services=[],
         source=source,
-        deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
+        last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
     )
 
 
@@ -195,7 +195,7 @@ def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, dep
             {*(short(app.name) for app in apps if app.failed_rollout in ids), *(failure.names if failure else ())}
         ),
         deployed_at=format_utc(deployed_at_s),
-        deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
+        last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
         deployment_ids=ids,
         source=source,
         watched_apps=[short(app.name) for app in new if now_s < find_proven_at_s(state, app, now_s, deploy_watch_s)],

@@ -114,8 +114,8 @@ def test_every_command_with_a_spec_or_a_hook_is_known() -> None:
         each.__name__ for each in get_args(commands.AnyCommand) if {AppSpec, JobSpec, Hook} & set(walk_structs(each))
     }
     checked = {"Batch", "DeployApp", "CreateDeployment", "CreateJob", "UpdateJob", "CreatePipeline", "UpdatePipeline"}
-    # The specs of a checkpoint run only by the commands of a rollback.
-    assert found == {*checked, "SetStackCheckpoint"}
+    # The specs of a checkpoint or a deploy's row run only by the commands of a later step.
+    assert found == {*checked, "SetStackCheckpoint", "BeginStackDeploy"}
 
 
 DIRECT: dict[str, Request] = {

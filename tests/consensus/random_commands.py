@@ -41,6 +41,7 @@ from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
 from consensus.model.ssh import PinnedHostKey
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
+from consensus.model.stack_deploy import DeployAuthor, ObjectChange, StackDeploy, StackDeployStatus
 from consensus.model.strategy import (
     ABTesting,
     BlueGreen,
@@ -54,6 +55,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
+from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 
@@ -356,6 +358,29 @@ def _pipeline(rng: random.Random) -> PipelineSpec:
     )
 
 
+def _begin_deploy(rng: random.Random, state: State) -> c.BeginStackDeploy:
+    newest = find_newest_deploy(state, "default")
+    row = StackDeploy(
+        stack="default",
+        number=1 if newest is None else newest.number + 1,
+        status=rng.choice([StackDeployStatus.QUEUED, StackDeployStatus.APPLYING]),
+        author=DeployAuthor(person=Person(user_id="admin"), username="admin", rights="nodes"),
+        changes=(ObjectChange(kind="app", name=rng.choice(_APPS), change="update"),),
+    )
+    return c.BeginStackDeploy(row=row, pending=ReplacedObjects(), previous_version=newest.version if newest else 0)
+
+
+def _advance_deploy(rng: random.Random, state: State) -> c.AdvanceStackDeploy:
+    newest = find_newest_deploy(state, "default")
+    return c.AdvanceStackDeploy(
+        stack="default",
+        number=newest.number if newest else 1,
+        version=newest.version if newest else 0,
+        status=rng.choice(list(StackDeployStatus)),
+        aborts=tuple(sorted(state.deployments))[: rng.randint(0, 1)],
+    )
+
+
 def _stack_with_previews(rng: random.Random) -> Pipeline:
     settings = PreviewSettings(domain="preview.example", limit=1, lifetime=rng.choice(["20s", "7d"]), isolated=False)
     spec = PipelineSpec(repository_url="https://git.example/web", stack_config=PipelineStack(previews=settings))
@@ -429,6 +454,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
+    _begin_deploy,
+    _advance_deploy,
     lambda rng, _: c.SetCatalogSource(CatalogSource(name="team", files=rng.randbytes(2)), rng.random() < 0.5),
     lambda rng, _: c.DeleteCatalogSource("team"),
     lambda rng, _: c.ClaimRequest(StoredResponse(key=rng.choice("ab"), time_s=1.0, sealed=b"", node_id="n1")),

@@ -243,6 +243,14 @@ def _documents(scene: Scene) -> dict[str, Any]:
     of_stack = _after(
         scene, lambda name: ("PUT", f"/stacks/{name}", stack(name).body), lambda name, _: Write(None, [name])
     )
+
+    def of_deploy(body: Any) -> Recipe:
+        # Nothing creates the file of the check, so the deploy stays open.
+        check = {"test": ["CMD", "test", "-e", "/never"], "start_period": "1h"}
+        web = {"image": IMAGE, "command": SERVER, "healthcheck": check, "stop_signal": "SIGKILL"}
+        request = {"compose": {"services": {"web": web}}, "atomic": True}
+        return _after(scene, lambda name: ("PUT", f"/stacks/{name}", request), lambda name, _: Write(body, [name, "1"]))
+
     upload = {"chart": "shop", "archive": base64.b64encode(chart()).decode()}
     return {
         "PUT /stacks/{stack_name}": stack,
@@ -253,6 +261,8 @@ def _documents(scene: Scene) -> dict[str, Any]:
             lambda name: ("PUT", f"/stacks/{name}", stack(name).body),
             lambda name, _: Write({"checkpoint": "0", "failed": ["web"]}, [name]),
         ),
+        "POST /stacks/{stack_name}/deploys/{number}/cancel": of_deploy(None),
+        "POST /stacks/{stack_name}/deploys/{number}/redeploy": of_deploy({"timeout": 60}),
         "POST /stacks/{stack_name}/compose": compose_file,
         "POST /manifests": manifests,
         "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),

@@ -80,6 +80,8 @@ async def execute(
         if each.kind == "volume"
         for warning in getattr(answer, "warnings", ())
     ]
+    for title, result in zip(more, done[len(done) - len(more) :], strict=True):
+        warnings += [f"{title}: {warning}" for warning in getattr(result.data, "warnings", ())]
     return Deployed([describe_object(each, answer) for each, answer in answers], warnings)
 
 

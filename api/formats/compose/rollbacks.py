@@ -18,7 +18,7 @@ from api.formats.apply.restoring import omit_objects, plan_rollback
 from api.formats.apply.stages import Plan
 from api.formats.apply.submission import Submission, submit
 from api.formats.compose.stored_files import plan_earlier_files
-from api.http.errors import Conflict, NotFound
+from api.http.errors import Conflict
 from api.specs.stored_inputs import rely_on
 from api.views.stack import find_files_secret
 from consensus.commands import AnyCommand, SetStackCheckpoint
@@ -26,7 +26,7 @@ from consensus.log.features import STACK_DEPLOYS
 from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
-from consensus.model.stack_deploy import DeploySource, StackDeploy, make_deploy_id
+from consensus.model.stack_deploy import DeploySource, StackDeploy
 from consensus.queries import data_uses
 from consensus.queries.delegates import has_power
 from consensus.queries.stack_deploys import find_row, list_deploys
@@ -102,16 +102,11 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
     return Deployed(done.objects, rollback.warnings, deploy=None if row is None else row.number)
 
 
-async def return_to_deploy(call: Call, stack: str, number: int, timeout_s: float) -> Deployed:
+async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> Deployed:
     """Deploy the version of a retained deploy again, atomically and with the caller's permissions. Raises ApiError."""
+    state, stack, source = call.state, row.stack, DeploySource(kind="rollback", rollback_to=row.number)
     call.identity.authorise_in(SEE_ENV, stack)
-    state, source = call.state, DeploySource(kind="rollback", rollback_to=number)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
-    submission.check(state)
-    row = state.stack_deploys.get(make_deploy_id(stack, number))
-    if row is None:
-        known = ", ".join(str(each.number) for each in list_deploys(state, stack)) or "none"
-        raise NotFound(f"to: expected a retained deploy of stack {stack!r} ({known}), got {number}")
     _rely_on_mounted_data(call, row)
     plan, warnings = await trio.to_thread.run_sync(
         partial(plan_rollback, state, stack, _add_deletions(state, row), is_requested=True, unsized=row.unsized)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from hivemind.client import models
-from hivemind.client._async.operations import AsyncOperations
+from hivemind.client._async.operations import AsyncOperations, given
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.models import Page, Scalar
@@ -22,7 +22,14 @@ class AsyncStackDeployMethods(AsyncOperations):
         return typed(await self.get(f"/stacks/{path_part(name)}/deploys/{path_part(number)}"), models.StackDeployDetail)
 
     async def cancel_stack_deploy(self, name: str, number: str) -> models.StackDeployDetail:
-        """Cancel an open deploy, and roll the stack back. A running migration is awaited. A first deploy only ends."""
+        """Cancel an open deploy, which rolls the stack back. A running migration is awaited."""
         return typed(
             await self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/cancel"), models.StackDeployDetail
+        )
+
+    async def redeploy_stack(self, name: str, number: str, *, timeout: float | None = None) -> models.Stack:
+        """Roll a stack back to a retained deploy, by a new atomic deploy of its version. The data in volumes stays."""
+        body = given({"timeout": timeout})
+        return typed(
+            await self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/redeploy", body), models.Stack
         )

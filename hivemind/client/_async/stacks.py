@@ -78,20 +78,13 @@ class AsyncStackMethods(AsyncOperations):
         return typed(await self.post(f"/stacks/{path_part(name)}/compose", body), models.Compose)
 
     async def revert_stack(
-        self,
-        name: str,
-        *,
-        checkpoint: str | None = None,
-        failed: Sequence[str] | None = None,
-        to: int | None = None,
-        timeout: float | None = None,
+        self, name: str, *, checkpoint: str | None = None, failed: Sequence[str] | None = None
     ) -> models.Stack:
-        """Roll back the apps, jobs and network policies that the last deploy has changed, or return to an earlier
-        deploy.
+        """Roll back the apps, jobs and network policies that the last deploy has changed.
 
-        The data in volumes stays as it is. Without `failed` and `to`, a second request undoes the first.
+        The data in volumes stays as it is. Without `failed`, a second request undoes the first.
         """
-        body = given({"checkpoint": checkpoint, "failed": failed, "to": to, "timeout": timeout})
+        body = given({"checkpoint": checkpoint, "failed": failed})
         return typed(await self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)
 
     async def stop_stack(self, name: str) -> models.Stack:

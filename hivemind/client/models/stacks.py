@@ -135,11 +135,12 @@ class Stack(Struct, frozen=True, kw_only=True):
         protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
-        deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a dry
-            run, and if nothing had to change.
+        last_deploy: the newest deploy; null if the stack has none on record.
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
         checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
+        deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a dry
+            run, and if nothing had to change.
     """
 
     name: str
@@ -153,11 +154,12 @@ class Stack(Struct, frozen=True, kw_only=True):
     message: str = ""
     protection: str = ""
     deployed_at: datetime | None = None
-    deploy: StackDeploySummary | None = None
+    last_deploy: StackDeploySummary | None = None
     objects: list[DeployedObject] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
     checkpoint: str | None = None
+    deploy: int | None = None
 
 
 class StackDetail(Struct, frozen=True, kw_only=True):
@@ -180,7 +182,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     message: str = ""
     protection: str = ""
     deployed_at: datetime | None = None
-    deploy: StackDeploySummary | None = None
+    last_deploy: StackDeploySummary | None = None
     services: list[App]
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)

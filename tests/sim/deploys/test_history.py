@@ -8,7 +8,7 @@ from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
 
 async def roll_back(world, number, client=None):
-    return await (client or world.admin).send("POST", "/stacks/shop/revert", {"to": number})
+    return await (client or world.admin).send("POST", f"/stacks/shop/deploys/{number}/redeploy")
 
 
 async def test_a_rollback_restores_a_retained_deploy_with_its_secret_and_its_files(clock, world):
@@ -54,7 +54,7 @@ async def test_a_rollback_that_fails_is_rolled_back(clock, world):
     assert world.serving() == {"front": {"2"}}
 
 
-async def test_a_rollback_has_the_permissions_of_its_caller(clock, world):
+async def test_a_rollback_to_a_deploy_has_the_permissions_of_its_caller(clock, world):
     def mounting(version, **more):
         return {"web": service(version), **more}
 
@@ -85,7 +85,7 @@ async def test_the_history_keeps_ten_deploys_with_their_images_and_the_last_good
     assert [row.number for row in world.history] == [12, *range(16, 25)]
     assert ("shop", digest) not in used_digests(world.fsm.state, ["shop"])
     status, error = await roll_back(world, 1)
-    assert (status, error["message"].startswith("to: expected a retained deploy of stack 'shop' (12, 16")) == (
+    assert (status, "the retained ones are: 12, 16" in error["message"]) == (
         404,
         True,
     )

@@ -16,7 +16,7 @@ async def test_a_rename_moves_the_domain_only_when_the_successor_serves(clock, w
     assert {(each["name"], each["change"]) for each in response["deferred"]} == {("web", "delete"), ("front", "create")}
     await trio.sleep(90)
     assert (world.app("web").spec.domains, world.app("front").spec.domains) == ({"shop.example.com"}, set())
-    summary = (await world.admin.get("/stacks"))["stacks"][0]["deploy"]
+    summary = (await world.admin.get("/stacks"))["stacks"][0]["last_deploy"]
     assert summary == {"number": 2, "status": "applying", "message": "waiting for front"}
     progress = {each["name"]: each["state"] for each in (await world.get(2))["services"]}
     assert progress == {"api": "ready", "front": "waiting"}

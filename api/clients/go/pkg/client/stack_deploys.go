@@ -18,8 +18,16 @@ func (c *Client) StackDeploy(ctx context.Context, name, number string) (*types.S
 	return one[types.StackDeployDetail](ctx, c, get, "/stacks/"+part(name)+"/deploys/"+part(number), nil)
 }
 
-// CancelStackDeploy cancels an open deploy, and roll the stack back. A running migration is awaited. A first deploy
-// only ends.
+// CancelStackDeploy cancels an open deploy, which rolls the stack back. A running migration is awaited.
 func (c *Client) CancelStackDeploy(ctx context.Context, name, number string) (*types.StackDeployDetail, error) {
 	return one[types.StackDeployDetail](ctx, c, post, "/stacks/"+part(name)+"/deploys/"+part(number)+"/cancel", nil)
+}
+
+// RedeployStack rolls a stack back to a retained deploy, by a new atomic deploy of its version. The data in volumes
+// stays.
+func (c *Client) RedeployStack(ctx context.Context, name, number string, timeout float64) (*types.Stack, error) {
+	body := struct {
+		Timeout float64 `json:"timeout,omitempty"`
+	}{timeout}
+	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/deploys/"+part(number)+"/redeploy", body)
 }

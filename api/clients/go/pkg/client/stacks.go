@@ -20,7 +20,7 @@ func (c *Client) Stack(ctx context.Context, name string) (*types.StackDetail, er
 
 // DeployStack deploys a compose project: create what is missing, update what differs, delete what is gone.
 func (c *Client) DeployStack(ctx context.Context, name string, stack *types.Stack) (*types.Stack, error) {
-	body := without(stack, "apps", "checkpoint", "deferred", "deploy", "deployed_at", "failed_updates", "message", "name", "objects", "protection", "running_apps", "status", "updated_at", "urls", "warnings")
+	body := without(stack, "apps", "checkpoint", "deferred", "deploy", "deployed_at", "failed_updates", "last_deploy", "message", "name", "objects", "protection", "running_apps", "status", "updated_at", "urls", "warnings")
 	return one[types.Stack](ctx, c, put, "/stacks/"+part(name), body)
 }
 
@@ -29,10 +29,13 @@ func (c *Client) ReadComposeFile(ctx context.Context, name string, stack *types.
 	return one[types.Compose](ctx, c, post, "/stacks/"+part(name)+"/compose", stack)
 }
 
-// RevertStack rolls back the apps, jobs and network policies that the last deploy has changed, or return to an earlier
-// deploy.
-func (c *Client) RevertStack(ctx context.Context, name string, stack *types.StackRevert) (*types.Stack, error) {
-	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/revert", stack)
+// RevertStack rolls back the apps, jobs and network policies that the last deploy has changed.
+func (c *Client) RevertStack(ctx context.Context, name, checkpoint string, failed []string) (*types.Stack, error) {
+	body := struct {
+		Checkpoint string   `json:"checkpoint,omitempty"`
+		Failed     []string `json:"failed"`
+	}{checkpoint, failed}
+	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/revert", body)
 }
 
 // StopStack stops all apps of a stack. They keep their settings, and their numbers of replicas for the next start.

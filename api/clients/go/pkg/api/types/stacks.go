@@ -28,9 +28,8 @@ type Stack struct {
 	Protection string `json:"protection,omitempty"`
 	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
-	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
-	// run, and if nothing had to change.
-	Deploy *StackDeploySummary `json:"deploy,omitempty"`
+	// LastDeploy: the newest deploy; null if the stack has none on record.
+	LastDeploy *StackDeploySummary `json:"last_deploy,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
@@ -59,6 +58,9 @@ type Stack struct {
 	Deferred []DeployedObject `json:"deferred,omitempty"`
 	// Checkpoint: names this deploy for POST /stacks/NAME/revert; null if there is nothing to roll back.
 	Checkpoint string `json:"checkpoint,omitempty"`
+	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
+	// run, and if nothing had to change.
+	Deploy *int `json:"deploy,omitempty"`
 
 	rest string // of a newer server
 }
@@ -161,7 +163,7 @@ type StackDetail struct {
 	Message       string              `json:"message"`
 	Protection    string              `json:"protection"`
 	DeployedAt    *time.Time          `json:"deployed_at"`
-	Deploy        *StackDeploySummary `json:"deploy"`
+	LastDeploy    *StackDeploySummary `json:"last_deploy"`
 	Services      []App               `json:"services"`
 	// CanRevert: whether its last deploy can be taken back.
 	CanRevert bool `json:"can_revert"`
@@ -247,17 +249,4 @@ type Compose struct {
 	// Source: the files without those of secrets.
 	Source   ComposeFiles `json:"source"`
 	Warnings []string     `json:"warnings"`
-}
-
-// StackRevert is the body of POST /stacks/{stack_name}/revert. What to roll back. The body may be left out.
-type StackRevert struct {
-	// Checkpoint: from the answer of the deploy. The request is refused if another deploy has followed.
-	Checkpoint string `json:"checkpoint,omitempty"`
-	// Failed: the apps and jobs that have failed. Nothing is done unless the deploy has changed one of them that worked
-	// before. An empty list stands for a failure of the deploy itself.
-	Failed []string `json:"failed,omitempty"`
-	// To: the number of a retained deploy. Its version is deployed again, atomically.
-	To *int `json:"to,omitempty"`
-	// Timeout: with To, as for a deploy.
-	Timeout *float64 `json:"timeout,omitempty"`
 }
