@@ -98,8 +98,11 @@ class WalArchive:
                     break
         try:
             data = await trio.to_thread.run_sync(_unpack, bytes(packed), key)
-        except (ArchiveError, sealing.SealBroken) as error:
+        except ArchiveError as error:
             raise ObjectDamaged(entry, error) from error
+        except sealing.SealBroken as error:
+            # The name shows that the passphrase is the right one.
+            raise ObjectDamaged(entry, "it cannot be decrypted") from error
         if isinstance(entry, Chunk) and len(data) != entry.end - entry.start:
             raise ObjectDamaged(entry, f"it has {len(data)} bytes")
         return data

@@ -74,7 +74,7 @@ class _Run:
     Attributes:
         position: up to which the WAL is in the target.
         has_base: whether a base backup leads to `position` without a gap.
-        is_cut: whether objects were lost since `has_base` was determined.
+        is_relisted: whether the target was listed again since `has_base` was determined.
         until_s: up to which time the target has all commits. `complete_s` is the same time by trio's clock.
     """
 
@@ -85,7 +85,7 @@ class _Run:
         self.timelines = timelines
         self.position = 0
         self.has_base = False
-        self.is_cut = False
+        self.is_relisted = False
         self.until_s: float | None = None
         self.complete_s = -math.inf
         self.quiet = ""
@@ -219,11 +219,10 @@ class Archiver:
             listed = await run.archive.read_catalog()
             lost = await trio.to_thread.run_sync(listed.list_lost, run.history, known)
             listed.adopt([each for each in run.catalog.list_entries(run.history) if each not in known], run.catalog)
-            run.catalog = listed
+            run.catalog, run.is_relisted = listed, True
             if not lost:
                 return ""
             gap = _describe_loss(listed, lost)
-            run.is_cut = True
             await self._report_gap(gap)
             self._wanted.set()
             return gap
@@ -258,11 +257,9 @@ class Archiver:
 
     async def _step(self, is_wanted: bool) -> None:
         run = self._run or await self._list()
-        if run.is_cut:
-            run.is_cut = False
-            run.has_base = await trio.to_thread.run_sync(_has_base, run)
-            await self._rewind(run)
         has_new_base = await self._record_bases(run)
+        if run.is_relisted:
+            await self._check_base(run)
         now = await self._look(run)
         is_due = now.transactions != run.quiet and trio.current_time() - run.sent_s >= ARCHIVE_PERIOD_S
         if is_wanted or is_due or now.flushed - run.position >= 2 * MOST_CHUNK_BYTES:
@@ -274,6 +271,13 @@ class Archiver:
             self._has_new_base.set()
         if self._needs_base or not run.has_base:
             await self._deps.order_base()
+
+    async def _check_base(self, run: _Run) -> None:
+        had_base, run.is_relisted = run.has_base, False
+        run.has_base = await trio.to_thread.run_sync(_has_base, run)
+        if had_base and not run.has_base and not self._needs_base:
+            await self._report_gap("the base backups for its newest commits were deleted from the target")
+        await self._rewind(run)
 
     async def _look(self, run: _Run) -> Moment:
         """Read the server's position. If it has committed nothing new, the target is complete up to now."""

@@ -109,6 +109,9 @@ def test_a_node_is_lost(tmp_path: Path) -> None:
             *steps, start = read_guide("emergencies", "**Without a WAL archive,**", "### The machine comes back")
             printed = follow(shop, steps)
             assert shop.count_orders() == 20
+            shop.wait_archived()
+            (history,) = set(re.findall(r"--history (\w+)", printed))
+            assert f"is from history {history}" in shop.type(f"{LATEST} --dry-run")
             follow(shop, [*dict.fromkeys(select_restores(printed)), start])
             assert shop.count_orders() == count
 

@@ -223,6 +223,16 @@ async def test_a_deleted_object_is_reported_once(scene):
     assert not await scene.can_restore(lost_s)
 
 
+async def test_a_new_base_is_ordered_when_all_are_deleted(scene):
+    async with scene.archiving() as archiver:
+        await scene.back_up()
+        scene.orders = 0
+        scene.backups[0].unlink()
+        await archiver.review()
+        await archiver.flush()
+        assert (archiver.status.until_s, bool(scene.orders), len(scene.gaps)) == (None, True, 1)
+
+
 async def test_wal_expires_with_its_base_and_that_is_no_gap(scene):
     async with scene.archiving():
         await scene.back_up()
