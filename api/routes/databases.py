@@ -132,7 +132,7 @@ class DatabaseUpgradeBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The major version to which a database is converted.
 
     Attributes:
-        check: only find out whether the new version accepts the schemas and the settings. The app keeps running.
+        check: only rehearse the upgrade on a snapshot, and list what it drops. The app keeps running.
     """
 
     image: Annotated[str, Meta(min_length=1, max_length=512)]
@@ -366,7 +366,8 @@ async def _replace_data(
 async def upgrade_database(call: Call) -> Response:
     """Convert a database for a later major version, and give its app that image. The answer comes at once.
 
-    A check comes first. The app is then stopped during the conversion. Its data from before is kept for an undo.
+    A check comes first. The app is then stopped during the conversion. If the new version does not start, the upgrade
+    is rolled back. Otherwise the data from before is kept for an undo.
     """
     body = await call.decode_body(DatabaseUpgradeBody)
     database, data = _find_database(call)
@@ -392,11 +393,12 @@ async def upgrade_database(call: Call) -> Response:
 
 
 async def cancel_database_upgrade(call: Call) -> Response:
-    """End a major upgrade that goes on. The app starts again with its data unchanged."""
+    """End a major upgrade that goes on. The app starts again with the data and the image from before."""
     database, _ = _find_database(call)
     if database.upgrade is None or not database.upgrade.is_active:
         raise Conflict(f"database {short(database.app)!r} is not being upgraded")
-    await call.propose(AbortMajorUpgrade(database.app, database.upgrade.id, "It was cancelled. The data is unchanged"))
+    problem = "It was cancelled" if database.upgrade.start else "It was cancelled. The data is unchanged"
+    await call.propose(AbortMajorUpgrade(database.app, database.upgrade.id, problem))
     return Response(Message(name=short(database.app), message="Upgrade cancelled"))
 
 

@@ -45,14 +45,16 @@ class MajorUpgradeView(Struct, frozen=True, kw_only=True):
     """The running or the last major upgrade.
 
     Attributes:
-        stage: `checking` while the app runs, and `converting` while it is stopped. It ends as `completed`, `failed`,
-            or as `checked` if only the check was asked for.
+        stage: `checking` while the app runs, `converting` while it is stopped, and `starting` until the new version
+            serves. It ends as `completed`, `failed`, or as `checked` if only the check was asked for.
+        warnings: what the upgrade drops or could not check; empty until the check has passed.
     """
 
     id: str
     image: str
     stage: str
     message: str
+    warnings: list[str] = []
     started_at: str
     finished_at: str | None
 
@@ -157,6 +159,7 @@ def _make_upgrade(upgrade: MajorUpgrade) -> MajorUpgradeView:
         image=upgrade.to.image,
         stage=upgrade.stage,
         message=upgrade.message,
+        warnings=list(upgrade.warnings),
         started_at=format_utc(upgrade.started_at_s),
         finished_at=time_or_none(upgrade.ended_at_s),
     )

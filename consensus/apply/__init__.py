@@ -214,6 +214,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.PassUpgradeCheck: database_data.pass_check,
     commands.AbortMajorUpgrade: database_data.abort_upgrade,
     commands.FinishMajorUpgrade: database_data.finish_upgrade,
+    commands.CompleteMajorUpgrade: database_data.complete_upgrade,
     commands.EndDumpLoad: volume_data.end_load,
     commands.BeginVerification: backup.begin_verification,
     commands.EndVerification: backup.end_verification,

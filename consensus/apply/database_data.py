@@ -11,20 +11,23 @@ from consensus.apply.security_policy import refused_images
 from consensus.commands import (
     AbortMajorUpgrade,
     BeginMajorUpgrade,
+    CompleteMajorUpgrade,
     FinishMajorUpgrade,
     PassUpgradeCheck,
+    RestartApp,
     RestoreDatabase,
     StartApp,
     StopApp,
     UndoVolume,
 )
+from consensus.log.features import REHEARSED_UPGRADES
 from consensus.model.copy_record import Undo, copy_id
-from consensus.model.database import Database, MajorUpgrade, ServerImage, UpgradeStage
+from consensus.model.database import Database, FirstStart, MajorUpgrade, ServerImage, UpgradeStage
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.event import EventType
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.copy_records import find_live_copy, list_kept_copies
+from consensus.queries.copy_records import find_live_copy, is_away, list_kept_copies
 from consensus.queries.databases import (
     apply_server_image,
     explain_upgrading,
@@ -32,8 +35,12 @@ from consensus.queries.databases import (
     list_volume_databases,
     read_server_image,
 )
+from consensus.queries.followed_apps import has_followers
 from consensus.queries.undo import describe_keeping
 from consensus.queries.volume_groups import is_in_pool
+
+_REHEARSED_S = 3600.0
+"""For how long a passed trial spares the next upgrade another load of all rows."""
 
 
 def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
@@ -45,17 +52,29 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
     order = Undo(cause=command.cause, index=draft.index)
     refusal = _switch_image(draft, database, command.image, command.cause)
     refusal = refusal or volume_data.replace_in_use(draft, command.volume, command.node_id, command.engine_name, order)
+    if refusal is None:
+        _restart_followers(draft, database)
     return refusal or Done()
 
 
 def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
     """Undo as for any volume, and give a database the image back that it had with that data."""
-    for database in list_volume_databases(draft.state, command.name):
+    databases = list_volume_databases(draft.state, command.name)
+    for database in databases:
         if upgrading := explain_upgrading(draft.state, database.app):
             return conflict(upgrading)
         if refusal := _switch_image(draft, database, database.earlier_images.get(command.copy_id), "an undo"):
             return refusal
-    return volume_data.undo(draft, command)
+    outcome = volume_data.undo(draft, command)
+    for database in () if isinstance(outcome, Refusal) else databases:
+        _restart_followers(draft, database)
+    return outcome
+
+
+def _restart_followers(draft: Draft, database: Database) -> None:
+    """Count new data as a restart, which the apps with `restart` in `depends_on` follow: they may cache old rows."""
+    if draft.state.feature_level >= REHEARSED_UPGRADES and has_followers(draft.state, database.app):
+        apps.restart(draft, RestartApp(database.app))
 
 
 def _switch_image(draft: Draft, database: Database, image: ServerImage | None, cause: str) -> Refusal | None:
@@ -106,8 +125,18 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     if refusal := refused_images(draft, spec) or _end_rollout(draft, command.app):
         return refusal
     upgrade = MajorUpgrade(id=draft.mint(), to=command.to, is_trial=command.is_trial, started_at_s=draft.time_s)
+    if state.feature_level >= REHEARSED_UPGRADES:
+        upgrade = replace(upgrade, revision=state.apps[command.app].revision)
+        upgrade = replace(upgrade, is_rehearsed=_is_rehearsed(upgrade, database.upgrade))
     draft.put(replace(database, upgrade=upgrade))
     return Done()
+
+
+def _is_rehearsed(upgrade: MajorUpgrade, last: MajorUpgrade | None) -> bool:
+    if upgrade.is_trial or last is None or last.stage != "checked" or last.ended_at_s is None:
+        return False
+    is_same = (last.to, last.revision) == (upgrade.to, upgrade.revision)
+    return is_same and upgrade.started_at_s - last.ended_at_s < _REHEARSED_S
 
 
 def _require_upgrade(draft: Draft, app: str, upgrade_id: str) -> tuple[Database, MajorUpgrade] | Refusal:
@@ -122,18 +151,58 @@ def pass_check(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
     if isinstance(found, Refusal):
         return found
     database, upgrade = found
+    if upgrade.stage != "checking":
+        return Done()
+    upgrade = replace(upgrade, warnings=command.warnings)
     if upgrade.is_trial:
-        return _end_upgrade(draft, database.app, "checked", command.message)
-    if upgrade.stage == "checking":
-        was_running = draft.state.apps[database.app].spec.replicas > 0
-        draft.put(replace(database, upgrade=replace(upgrade, stage="converting", was_running=was_running)))
-        apps.stop(draft, StopApp(database.app))
+        return _end_upgrade(draft, database.app, upgrade, "checked", command.message)
+    was_running = draft.state.apps[database.app].spec.replicas > 0
+    draft.put(replace(database, upgrade=replace(upgrade, stage="converting", was_running=was_running)))
+    apps.stop(draft, StopApp(database.app))
     return Done()
 
 
 def abort_upgrade(draft: Draft, command: AbortMajorUpgrade) -> AnyOutcome:
     found = _require_upgrade(draft, command.app, command.upgrade)
-    return found if isinstance(found, Refusal) else _end_upgrade(draft, command.app, "failed", command.problem)
+    if isinstance(found, Refusal):
+        return found
+    (database, upgrade), message = found, command.problem
+    if upgrade.start is not None and database.data is not None:
+        if isinstance(result := _roll_back(draft, database, database.data.volume, upgrade.start), Refusal):
+            return result
+        message = f"{message}. {result}"
+    return _end_upgrade(draft, command.app, upgrade, "failed", message)
+
+
+def _roll_back(draft: Draft, database: Database, volume: str, start: FirstStart) -> str | Refusal:
+    """Return to the data and the image from before the upgrade, unless that data is gone, and say what was done."""
+    copy = draft.state.kept_copies.get(start.kept_copy)
+    if copy is None:
+        return f"The data of version {start.major} was deleted, so the upgrade was not rolled back"
+    if is_away(draft.state, copy.node_id):
+        command = f"hivemind database undo {in_command(database.app, database.namespace)}"
+        return f"Node {copy.node_id} is away, so the upgrade was not rolled back: run `{command}` when it is back"
+    # Without an index, no later undo returns to the data that did not start.
+    order = Undo(cause="the rollback of an upgrade")
+    refusal = _switch_image(draft, database, database.earlier_images.get(copy.id), order.cause)
+    refusal = refusal or volume_data.go_back(draft, draft.state.volumes[volume], copy, order)
+    return refusal or f"Rolled back to version {start.major} and its data"
+
+
+def complete_upgrade(draft: Draft, command: CompleteMajorUpgrade) -> AnyOutcome:
+    found = _require_upgrade(draft, command.app, command.upgrade)
+    if isinstance(found, Refusal):
+        return found
+    database, upgrade = found
+    if upgrade.start is None or database.data is None:
+        return conflict("the data has not been converted")
+    warned = replace(upgrade, warnings=(*upgrade.warnings, *filter(None, [command.warning])))
+    return _complete(draft, database.app, warned, database.data.volume, upgrade.start.major)
+
+
+def _complete(draft: Draft, app: str, upgrade: MajorUpgrade, volume: str, old_major: int) -> Done:
+    message = f"The data of version {old_major} is kept {describe_keeping(draft.state, draft.state.volumes[volume])}"
+    return _end_upgrade(draft, app, upgrade, "completed", message)
 
 
 def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
@@ -141,6 +210,9 @@ def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
     if isinstance(found, Refusal):
         return found
     (database, upgrade), data = found, found[0].data
+    if upgrade.stage == "starting":
+        # The node repeats a command whose response it has not got.
+        return Done()
     volume = None if data is None else draft.state.volumes[data.volume]
     live = None if volume is None else find_live_copy(draft.state, volume.name, volume.node_id)
     if data is None or volume is None or live is None or live.engine_name != command.source:
@@ -158,15 +230,19 @@ def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
     assert converted is not None
     facts = replace(data, directory=command.directory, major=command.major, line=converted.line)
     draft.put(replace(draft.state.databases[database.app], data=facts, stream=None))
-    message = f"The data of version {data.major} is kept {describe_keeping(draft.state, volume)}"
-    return _end_upgrade(draft, database.app, "completed", message)
+    upgrade = replace(upgrade, warnings=command.warnings)
+    _complete(draft, database.app, upgrade, volume.name, data.major)
+    if command.control_digest and upgrade.was_running:
+        # The app could not have been started during an active upgrade.
+        start = FirstStart(control_digest=command.control_digest, kept_copy=copy_id(command.source), major=data.major)
+        starting = replace(upgrade, stage="starting", start=start)
+        draft.put(replace(draft.state.databases[database.app], upgrade=starting))
+    return Done()
 
 
-def _end_upgrade(draft: Draft, app: str, stage: UpgradeStage, message: str) -> Done:
-    database = draft.state.databases[app]
-    assert database.upgrade is not None
-    ended = replace(database.upgrade, stage=stage, message=message, ended_at_s=draft.time_s)
-    draft.put(replace(database, upgrade=ended))
-    if ended.was_running:
+def _end_upgrade(draft: Draft, app: str, upgrade: MajorUpgrade, stage: UpgradeStage, message: str) -> Done:
+    ended = replace(upgrade, stage=stage, message=message, ended_at_s=draft.time_s, start=None)
+    draft.put(replace(draft.state.databases[app], upgrade=ended))
+    if upgrade.stage == "converting" and upgrade.was_running:
         apps.start(draft, StartApp(app))
     return Done()

@@ -92,7 +92,7 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return conflict(f"{loading}: wait for its end")
     # What nobody could look at may have been replaced for long, so that the present data is worth as much.
     order = Undo(cause="an undo", index=draft.index, expires=copy.expires)
-    return _go_back(draft, volume, copy, order) or Done()
+    return go_back(draft, volume, copy, order) or Done()
 
 
 def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
@@ -107,7 +107,7 @@ def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
     copy, cause = state.kept_copies.get(live.load.undo_id), f"the return from the failed restore of {live.load.backup}"
     way = "restore the dump again"
     if copy is not None:
-        if _go_back(draft, volume, copy, Undo(cause=cause)) is None:
+        if go_back(draft, volume, copy, Undo(cause=cause)) is None:
             return Done()
         copy_record.hold(draft, copy)
         command_line = f"hivemind volume undo {in_command(name, volume.namespace)}"
@@ -117,7 +117,7 @@ def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
     return Done()
 
 
-def _go_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
+def go_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
     """Give the volume a kept copy while its apps run, and replace their replicas. A refusal has changed nothing."""
     if not copy.found or is_away(draft.state, copy.node_id):
         return conflict(f"the earlier data is on node {copy.node_id}, which is away or has not reported it yet")

@@ -120,6 +120,7 @@ from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, U
 from consensus.commands.database import (
     AbortMajorUpgrade,
     BeginMajorUpgrade,
+    CompleteMajorUpgrade,
     ConfirmWalStream,
     FinishMajorUpgrade,
     ForgetDatabase,
@@ -502,6 +503,7 @@ AnyCommand = (
     | DeleteCatalogSource
     | AbortMajorUpgrade
     | BeginMajorUpgrade
+    | CompleteMajorUpgrade
     | ConfirmWalStream
     | FinishMajorUpgrade
     | ForgetDatabase

@@ -33,7 +33,7 @@ class BeginMajorUpgrade(Command, frozen=True):
 
 
 class AbortMajorUpgrade(Command, frozen=True):
-    """Ends an upgrade without a change of the data: by a user's order, or because it has failed with `problem`."""
+    """Ends an upgrade with the old data and image: at a user's request, or because it has failed with `problem`."""
 
     app: str
     upgrade: str
@@ -84,10 +84,14 @@ class PassUpgradeCheck(Command, frozen=True):
     app: str
     upgrade: str
     message: str
+    warnings: tuple[str, ...] = ()
 
 
 class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
-    """The copy `engine_name` has the converted data of the live copy `source`, for the volume at `mount_path`."""
+    """The copy `engine_name` has the converted data of the live copy `source`, for the volume at `mount_path`.
+
+    With `control_digest` (see `FirstStart`), the upgrade of a running app is `starting` until `CompleteMajorUpgrade`.
+    """
 
     app: str
     upgrade: str
@@ -97,3 +101,13 @@ class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
     mount_path: str
     directory: str
     major: int
+    control_digest: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+class CompleteMajorUpgrade(Command, frozen=True):
+    """The first start is over, and the upgrade is no longer rolled back. `warning` says why the app does not serve."""
+
+    app: str
+    upgrade: str
+    warning: str = ""

@@ -61,6 +61,7 @@ from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, U
 from consensus.commands.database import (
     AbortMajorUpgrade,
     BeginMajorUpgrade,
+    CompleteMajorUpgrade,
     ConfirmWalStream,
     FinishMajorUpgrade,
     ForgetDatabase,
@@ -298,6 +299,9 @@ DATABASES = 5
 """From this level on, an app can be a database, whose commits a copy confirms."""
 CATALOG = 5
 """From this level on, the cluster keeps collections of templates."""
+REHEARSED_UPGRADES = 6
+"""From this level on, a major upgrade records what it drops, and is rolled back if the new version does not start.
+A restore or an undo of a database restarts the apps that follow it."""
 ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
 RECOVERY_ADVICE = 6
@@ -451,6 +455,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     SetDomainPage: OBSERVED_DOMAINS,
     AbortMajorUpgrade: DATABASES,
     BeginMajorUpgrade: DATABASES,
+    CompleteMajorUpgrade: REHEARSED_UPGRADES,
     ConfirmWalStream: DATABASES,
     FinishMajorUpgrade: DATABASES,
     ForgetDatabase: DATABASES,
@@ -532,6 +537,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (HttpRoute, "login"): ROUTE_LOGINS,
     (AppSpec, "database"): DATABASES,
     (AppSpec, "without_copy"): DATABASES,
+    (PassUpgradeCheck, "warnings"): REHEARSED_UPGRADES,
+    (FinishMajorUpgrade, "control_digest"): REHEARSED_UPGRADES,
+    (FinishMajorUpgrade, "warnings"): REHEARSED_UPGRADES,
     (HttpRoute, "compress"): OBSERVED_DOMAINS,
     (HttpRoute, "strip_prefix"): STRIPPED_PREFIXES,
     (HttpRoute, "hsts"): OBSERVED_DOMAINS,

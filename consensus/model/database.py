@@ -17,7 +17,7 @@ from consensus.model.image import Architectures, Digest, repository
 
 DatabaseKind = Literal["postgres"]
 WithoutCopy = Literal["continue", "wait"]
-UpgradeStage = Literal["checking", "converting", "checked", "completed", "failed"]
+UpgradeStage = Literal["checking", "converting", "starting", "checked", "completed", "failed"]
 
 OLDEST_MAJOR = 14
 ARCHIVE_PERIOD_S = 30.0
@@ -76,14 +76,33 @@ class WalStream(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_confirmed: bool = False
 
 
+class FirstStart(Struct, frozen=True, kw_only=True):
+    """The first start of a server on converted data.
+
+    Attributes:
+        control_digest: of the control file of that data, before any server has opened it.
+        kept_copy: the id of the copy with the data from before.
+        major: the version of the data from before.
+    """
+
+    control_digest: str
+    kept_copy: str
+    major: int
+
+
 class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The conversion of the data for another major version. Times are in Unix seconds.
 
     Attributes:
-        stage: the app runs while the upgrade is `checking`, and is stopped while it is `converting`.
+        stage: the app runs while the upgrade is `checking`, and is stopped while it is `converting`. While it is
+            `starting`, the app has the new image and data, and returns to the old ones if the upgrade is aborted.
         is_trial: whether it ends after the check, as `checked`.
         was_running: whether the app starts again at the end.
         message: the result, or why it has failed.
+        warnings: what the upgrade drops or could not check, once the check has passed.
+        is_rehearsed: whether a trial with the same image and spec has just passed, so that the check loads no rows.
+        revision: that of the app when the upgrade began.
+        start: what the stage `starting` needs.
     """
 
     id: str
@@ -94,10 +113,14 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     started_at_s: float
     ended_at_s: float | None = None
+    warnings: tuple[str, ...] = ()
+    is_rehearsed: bool = False
+    revision: int = 0
+    start: FirstStart | None = None
 
     @property
     def is_active(self) -> bool:
-        return self.stage in ("checking", "converting")
+        return self.stage in ("checking", "converting", "starting")
 
 
 class Database(Struct, frozen=True, kw_only=True, omit_defaults=True):

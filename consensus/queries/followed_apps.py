@@ -7,12 +7,19 @@ from msgspec.structs import replace
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import TaskState
+from consensus.store import lookups
 from consensus.store.state import State
 
 
 def list_followed(spec: AppSpec) -> list[str]:
     """Return the apps after which the replicas of `spec` restart."""
     return [dependency.app for dependency in spec.depends_on if dependency.restart]
+
+
+def has_followers(state: State, name: str) -> bool:
+    """Return whether any app restarts after the app `name`."""
+    dependents = state.get_members(lookups.APPS_BY_DEPENDENCY, name)
+    return any(name in list_followed(state.apps[each].spec) for each in dependents)
 
 
 def record_followed(state: State, app: App, spec: AppSpec | None = None, *, starts: bool = True) -> App:

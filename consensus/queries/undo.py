@@ -14,6 +14,7 @@ from consensus.model.setting import section_of
 from consensus.model.volume import Volume
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes, list_kept_copies
+from consensus.queries.databases import list_volume_databases
 from consensus.store.state import State
 
 MOST_COPIES = 5
@@ -48,10 +49,14 @@ def compute_end_s(state: State, copy: KeptCopy) -> float:
 
 
 def may_expire(state: State, copy: KeptCopy) -> bool:
-    """Return whether the copy may go: not while it could be all that is left of the volume, or a restore needs it."""
+    """Return whether the copy may go: not while it could be all that is left of the volume, or a rollback needs it."""
     volume = state.volumes.get(copy.volume)
     if not copy.expires or volume is None:
         return copy.expires
+    if any(
+        row.upgrade is not None and row.upgrade.start is not None for row in list_volume_databases(state, volume.name)
+    ):
+        return False
     live = find_live_copy(state, volume.name, volume.node_id)
     return live is not None and live.status == "present" and live.load is None and not is_away(state, live.node_id)
 

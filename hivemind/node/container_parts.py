@@ -199,7 +199,14 @@ class ContainerParts:
         )
         helpers = Helpers(core.engine, images.pulls, core.identity.cluster_id, node_id)
         self.databases: NodeDatabases = NodeDatabases(
-            database_deps, helpers, volume_data, self.mirrors.store, config.data_dir, caught_up
+            database_deps,
+            helpers,
+            volume_data,
+            self.agent.volumes,
+            self.data_delivery,
+            self.mirrors.store,
+            config.data_dir,
+            caught_up,
         )
         self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)

@@ -293,7 +293,7 @@ class Plans:
         return _decided("backups", [*self._backups_due.plan(state, wall_s), *self._verifications.plan(state, wall_s)])
 
     def _undo_copies(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        basis = state.kept_copies, state.live_copies, state.nodes, state.alerts, state.settings
+        basis = state.kept_copies, state.live_copies, state.nodes, state.alerts, state.settings, state.databases
         is_same = bool(self._undo_judged_by) and all(map(operator.is_, basis, self._undo_judged_by))
         if is_same and wall_s < self._undo_due_at_s:
             return None

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -83,6 +84,7 @@ class DataDelivery:
         self._retry_at_s: dict[str, float] = {}
         # Signals to send, as (id of the container, signal).
         self._signals: dict[tuple[str, str], None] = {}
+        self._lent: set[str] = set()
 
     async def provide(self, task_id: str, settings: ContainerSettings) -> Delivered:
         """Write the files of one container, which is created or started afterwards.
@@ -103,6 +105,18 @@ class DataDelivery:
             env_file=str(folder / files.VARIABLES) if plan.variables else "",
             has_references=any(name.startswith(secret_references.PREFIX) for name in plan.variables),
         )
+
+    @asynccontextmanager
+    async def lend(self, key: str, settings: ContainerSettings) -> AsyncIterator[Delivered]:
+        """As `provide`, for a container that belongs to no task. Its files are removed after the block."""
+        self._lent.add(key)
+        try:
+            yield await self.provide(key, settings)
+        finally:
+            self._lent.remove(key)
+            if key in self._tasks:
+                with trio.CancelScope(shield=True):
+                    await self._remove(key)
 
     def _latest(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
         """The container's present settings: its secrets may have got new versions since the task was placed."""
@@ -183,6 +197,8 @@ class DataDelivery:
         self, task_id: str, node_id: str, state: State, container: Callable[[str], ContainerState | None]
     ) -> bool:
         """Returns whether something is left to do that no change of the cluster's state will tell."""
+        if task_id in self._lent:
+            return False
         task = state.tasks.get(task_id)
         if task is None or task.node_id != node_id or task.is_ended_attempt:
             ids = [_id(task_id, folder.name) for folder in (self._folder.path / task_id).glob("*")]

@@ -17,8 +17,11 @@ archiver      sends the WAL to the target of a backup schedule
 archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore
 verification  reads an archive back, and marks what is damaged
 survey        reads what all archives of a database have; `histories` is pure, and chooses among their histories
-restore       makes a volume with the data of a given time; `upgrade` makes one for another major version
-workbench     runs the steps of both, which are in workbench.sh
+restore       makes a volume with the data of a given time; `restore_losses` says what that drops
+upgrade       runs the stages of a major upgrade; `first_start` decides whether it is rolled back
+conversion    makes a volume for another major version; upgrade_losses.sql finds what that drops
+rehearsal     starts the service's own container on a copy of its data
+workbench     runs the steps of restores and conversions, which are in workbench.sh
 
 On a mirror:
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.model.backup import BackupSchedule, BackupSpec
 from consensus.model.task import Task, TaskState
@@ -17,13 +18,18 @@ from consensus.queries.databases import find_stream, list_volume_databases
 from consensus.replica.state_machine import Written
 from consensus.store import lookups
 from consensus.store.state import State
+from runtime.data_mounts.delivery import DataDelivery
 from runtime.databases.archive import WalArchive
 from runtime.databases.archiver import Archiver
+from runtime.databases.conversion import Converter
 from runtime.databases.helpers import Helpers
 from runtime.databases.receivers import Receivers
+from runtime.databases.rehearsal import Rehearsals
 from runtime.databases.restore import Restorer
+from runtime.databases.restore_losses import list_losses
 from runtime.databases.server import Moment
-from runtime.databases.services import RANGES, RECEIVE, RESTORE, STATUS, TRIM, ServerStatus
+from runtime.databases.services import RANGES, RECEIVE, RESTORE, STATUS, TRIM, Restored, RestoreRequest, ServerStatus
+from runtime.databases.session import open_session
 from runtime.databases.upgrade import Upgrader
 from runtime.databases.verification import CheckBackup, verify_archive
 from runtime.databases.watch import ServerWatch, WatchDeps
@@ -31,6 +37,7 @@ from runtime.databases.workbench import Workbench
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.data import VolumeData
 from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
@@ -64,6 +71,8 @@ class NodeDatabases:
         deps: WatchDeps,
         helpers: Helpers,
         data: VolumeData,
+        volumes: VolumeProvider,
+        delivery: DataDelivery,
         store: MirrorStore,
         data_dir: Path,
         caught_up: Callable[[], Awaitable[None]],
@@ -74,17 +83,25 @@ class NodeDatabases:
         self._caught_up = caught_up
         self._watches: dict[str, tuple[Hashable, ServerWatch]] = {}
         self._workbench = Workbench(helpers, data_dir.absolute() / "database-work")
-        self._upgrader = Upgrader(node_id, fsm, deps.proposer, data, store.pool, self._workbench)
+        converter = Converter(data, self._workbench, Rehearsals(deps.engine, self._workbench, volumes, delivery))
+        self._upgrader = Upgrader(node_id, fsm, deps.proposer, deps.engine, data, store.pool, converter)
         self.receivers = Receivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
-        restorer = Restorer(lambda: fsm.state, deps.backups, data, self._workbench, self._find_archivers)
+        self._restorer = Restorer(lambda: fsm.state, deps.backups, data, self._workbench, self._find_archivers)
         deps.nodes.serve(STATUS, self._report)
-        deps.nodes.serve(RANGES, restorer.list_ranges)
-        deps.nodes.serve(RESTORE, restorer.restore)
+        deps.nodes.serve(RANGES, self._restorer.list_ranges)
+        deps.nodes.serve(RESTORE, self._restore)
         deps.nodes.serve(RECEIVE, self.receivers.receive)
         deps.nodes.serve(TRIM, self.receivers.trim)
 
     async def _report(self, apps: list[str]) -> dict[str, ServerStatus]:
         return {app: self._watches[app][1].status for app in apps if app in self._watches}
+
+    async def _restore(self, request: RestoreRequest) -> Restored:
+        engine_ids = (engine_id for task, engine_id in self._list_servers(self._fsm.state) if task.app == request.app)
+        connect = next((partial(open_session, self._deps.engine, each) for each in engine_ids), None)
+        losses = await list_losses(connect, replaces=request.replaces)
+        restored = await self._restorer.restore(request)
+        return replace(restored, warnings=[*restored.warnings, *losses])
 
     def _find_archivers(self, app: str) -> dict[str, Archiver]:
         return self._watches[app][1].archiving.archivers if app in self._watches else {}

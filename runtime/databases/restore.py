@@ -25,7 +25,7 @@ from runtime.databases.archive import ObjectDamaged
 from runtime.databases.archiver import Archiver
 from runtime.databases.catalog import BaseFacts, Chain, Chunk
 from runtime.databases.histories import SLACK_S, Choice, Span, choose_history
-from runtime.databases.positions import format_history, name_history, name_segment
+from runtime.databases.positions import format_history, format_position, name_history, name_segment
 from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
 from runtime.databases.survey import (
     Source,
@@ -236,7 +236,8 @@ class Restorer:
                 target = _format_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
                 try:
                     owner = (await bench.run("print_owner", ROOT)).strip()
-                    await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target)
+                    start = format_position(chain.base.end)
+                    await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target, START=start)
                 except DatabaseFailed as error:
                     raise _AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
         return replace(restored, engine_name=copy.name)

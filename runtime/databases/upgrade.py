@@ -1,73 +1,48 @@
-"""Converts the data of a database for another major version, in a new copy of its volume.
+"""Runs the stages of a major upgrade on the node of the database's volume, and records their results.
 
-`pg_upgrade` needs the programs of both versions in one file system, and an image has only one. So each image serves a
-snapshot of the volume, and the new one loads a dump of the old. That also builds all indexes with the collations of the
-new image. The check does the same with the schemas alone, while the app runs.
+The check is a whole conversion of a snapshot, while the app runs.
 """
 
 from __future__ import annotations
 
-import posixpath
-import re
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+import math
 
 import structlog
-from msgspec import Struct
-from msgspec.structs import replace
+import trio
 
-from consensus.commands import AbortMajorUpgrade, AnyCommand, FinishMajorUpgrade, PassUpgradeCheck
-from consensus.model.app_spec import AppSpec
-from consensus.model.database import DataFacts, MajorUpgrade
-from consensus.model.namespace import short
-from consensus.model.quantity import size_text
+from consensus.commands import (
+    AbortMajorUpgrade,
+    AnyCommand,
+    CompleteMajorUpgrade,
+    FinishMajorUpgrade,
+    PassUpgradeCheck,
+)
+from consensus.log.features import REHEARSED_UPGRADES
+from consensus.model.database import DataFacts, FirstStart, MajorUpgrade
+from consensus.model.namespace import in_command, short
+from consensus.model.quantity import duration_text, size_text
+from consensus.model.task import Task
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import list_active_users
-from consensus.queries.databases import apply_server_image, find_data_mount
+from consensus.queries.endings import is_stopped
 from consensus.queries.undo import get_undo_s
-from consensus.replica.attempts import insist
+from consensus.replica.attempts import RETRY_S, insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.databases.versions import locate_in_volume
-from runtime.databases.workbench import ROOT, Workbench, locate
+from runtime.databases import first_start
+from runtime.databases.conversion import Conversion, Converter
+from runtime.databases.workbench import explain_by_log
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
 from runtime.volumes.data import VolumeData
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.results import DatabaseFailed, VolumeError
 
 log = structlog.get_logger()
 
-_VERSION = re.compile(r"\(PostgreSQL\) ([0-9]+)")
-
-
-class _Layout(Struct, frozen=True):
-    """Where the volume is mounted for the new image, or "" as before, and where the data is in it."""
-
-    mount_path: str
-    directory: str
-
-
-class _Converted(Struct, frozen=True):
-    engine_name: str
-    layout: _Layout
-    major: int
-
-
-def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> _Layout:
-    """Return how the volume gets the path `data_directory` of the container. Raises DatabaseFailed."""
-    place = locate_in_volume(spec, data_directory or "/")
-    if place is not None and place[0] == volume:
-        return _Layout("", place[1])
-    # The official image of version 18 expects the volume one level higher.
-    if (mount := find_data_mount(spec, volume)) is not None:
-        parent = posixpath.dirname(posixpath.normpath(mount.mount_path))
-        moved = replace(spec, volumes=[replace(mount, mount_path=parent) if m is mount else m for m in spec.volumes])
-        is_free = parent != "/" and all(posixpath.normpath(each.mount_path) != parent for each in spec.volumes)
-        if is_free and (place := locate_in_volume(moved, data_directory or "/")) is not None and place[0] == volume:
-            return _Layout(parent, place[1])
-    raise DatabaseFailed(
-        f"{spec.image} keeps its data in {data_directory or 'an unknown place'}, which is not in volume"
-        f" {short(volume)}: set PGDATA in the app to the present data directory first"
-    )
+_POLL_S = 0.25
+_SPARE_BYTES = 512 << 20
+"""What a check needs beyond twice the data before it loads the rows: the live server shares the pool."""
 
 
 class Upgrader:
@@ -76,55 +51,83 @@ class Upgrader:
         node_id: str,
         fsm: StateMachine,
         proposer: Proposer,
+        engine: Engine,
         data: VolumeData,
         pool: StoragePool,
-        workbench: Workbench,
+        converter: Converter,
     ) -> None:
         self._node_id = node_id
         self._fsm = fsm
         self._proposer = proposer
+        self._engine = engine
         self._data = data
         self._pool = pool
-        self._workbench = workbench
+        self._converter = converter
 
     async def run(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
         """Do the present stage of an upgrade, and record its result. After a restart it begins again."""
         log.info("database_upgrade_stage", app=app, stage=upgrade.stage, image=upgrade.to.image)
+        if upgrade.start is not None:
+            await self._watch_start(app, data, upgrade, upgrade.start)
+            return
         try:
             await (self._check if upgrade.stage == "checking" else self._convert)(app, data, upgrade)
         except VolumeError as error:
             log.warning("database_upgrade_failed", app=app, reason=str(error))
             await insist(self._proposer, AbortMajorUpgrade(app, upgrade.id, f"{error}. The data is unchanged"))
 
+    @property
+    def _has_new_fields(self) -> bool:
+        return self._fsm.state.feature_level >= REHEARSED_UPGRADES
+
     async def _record(self, command: AnyCommand) -> None:
         if isinstance(outcome := await insist(self._proposer, command), Refusal):
             raise DatabaseFailed(outcome.message)
 
     async def _check(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
+        self._refuse_other_users(app, data)
         size_bytes = (await self._data.usage(data.volume)).size_bytes
-        if (free_bytes := self._pool.measure().free) < size_bytes:
-            raise DatabaseFailed(
-                f"the new data needs about {size_text(size_bytes)} beside the old, and the storage pool of node"
-                f" {self._node_id} has {size_text(free_bytes)} free"
-            )
-        async with self._load(app, data, upgrade, is_trial=True) as converted:
-            moved = converted.layout.mount_path
+        free_bytes = self._pool.measure().free
+        room = f"the storage pool of node {self._node_id} has {size_text(free_bytes)} free"
+        if free_bytes < size_bytes:
+            raise DatabaseFailed(f"the new data needs about {size_text(size_bytes)} beside the old, and {room}")
+        has_room = free_bytes >= 2 * size_bytes + _SPARE_BYTES
+        spec, has_rows = self._fsm.state.apps[app].spec, has_room and not upgrade.is_rehearsed
+        began_s = trio.current_time()
+        converted = await self._converter.convert(
+            Conversion(spec=spec, data=data, to=upgrade.to, is_trial=True, has_rows=has_rows)
+        )
+        self._refuse_other_users(app, data)
+        warnings, moved = converted.warnings, converted.layout.mount_path
+        if not has_room:
+            warnings += (f"The check has loaded only the schemas, so a row may still fail the upgrade: {room}",)
         message = (
-            f"PostgreSQL {converted.major} accepts the schemas and the settings of version {data.major}."
+            f"PostgreSQL {converted.major} accepts the {'data' if has_rows else 'schemas'} of version {data.major}."
             f" The app is stopped while {size_text(size_bytes)} of data is converted"
         )
+        if has_rows:
+            message += f", which took {duration_text(math.ceil(trio.current_time() - began_s))} in this check"
         message += f". The volume is then mounted at {moved}" if moved else ""
         message += "" if get_undo_s(self._fsm.state) else ". There is no way back, because volumes.undo_s is 0"
-        await self._record(PassUpgradeCheck(app, upgrade.id, message))
+        if not self._has_new_fields:
+            message, warnings = ". ".join((message, *warnings)), ()
+        await self._record(PassUpgradeCheck(app, upgrade.id, message, warnings))
+
+    def _refuse_other_users(self, app: str, data: DataFacts) -> None:
+        """They would keep the conversion from starting, after the database was stopped for it."""
+        users = list_active_users(self._fsm.state, data.volume)
+        if others := sorted({short(task.app) for task in users if task.app != app}):
+            raise DatabaseFailed(f"volume {short(data.volume)} is also mounted by {', '.join(others)}: stop that first")
 
     async def _convert(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
-        # A replica stays wanted until the leader has stopped it, which it does for an app with dependents.
-        await self._fsm.watch.wait_until(
-            lambda: all(task.app != app for task in list_active_users(self._fsm.state, data.volume))
-        )
+        def has_stopped() -> bool:
+            # A replica stays wanted until the leader has stopped it, which it does for an app with dependents.
+            return all(task.app != app for task in list_active_users(self._fsm.state, data.volume))
+
+        await self._fsm.watch.wait_until(has_stopped)
         async with self._data.holding_unused(data.volume) as source:
-            async with self._load(app, data, upgrade, is_trial=False) as converted:
-                pass
+            job = Conversion(spec=self._fsm.state.apps[app].spec, data=data, to=upgrade.to, is_trial=False)
+            converted = await self._converter.convert(job)
             finish = FinishMajorUpgrade(
                 app=app,
                 upgrade=upgrade.id,
@@ -134,37 +137,58 @@ class Upgrader:
                 mount_path=converted.layout.mount_path,
                 directory=converted.layout.directory,
                 major=converted.major,
+                control_digest=converted.control_digest if self._has_new_fields else "",
+                warnings=converted.warnings if self._has_new_fields else (),
             )
             await self._record(finish)
 
-    @asynccontextmanager
-    async def _load(
-        self, app: str, data: DataFacts, upgrade: MajorUpgrade, *, is_trial: bool
-    ) -> AsyncIterator[_Converted]:
-        """Yield a copy with the converted data. That of a trial is removed afterwards."""
-        spec, name = self._fsm.state.apps[app].spec, data.volume
-        new_spec = apply_server_image(spec, name, upgrade.to)
-        variables = {"DATA": locate(data.directory), "PRELOADED": data.preloaded, "SUPERUSER": data.superuser}
-        async with self._data.drafting(name, name, is_clone=True, is_kept=not is_trial) as new_copy:
-            async with AsyncExitStack() as stack:
-                work = await stack.enter_async_context(self._workbench.make_folder())
-                old_copy = await stack.enter_async_context(
-                    self._data.drafting(name, name, is_clone=True, is_kept=False)
-                )
-                new = await stack.enter_async_context(self._workbench.open(new_spec, new_copy.name, work, **variables))
-                version, pgdata, user = [*(await new.run("describe_image", ROOT)).split("\n"), "", ""][:3]
-                if (match := _VERSION.search(version)) is None or int(match[1]) <= data.major:
-                    found = f"PostgreSQL {match[1]}" if match else "no PostgreSQL"
-                    raise DatabaseFailed(f"{new_spec.image} has {found}: expected a later version than {data.major}")
-                layout = choose_layout(new_spec, name, spec.env.get("PGDATA") or pgdata)
-                old = await stack.enter_async_context(self._workbench.open(spec, old_copy.name, work, **variables))
-                owner = (await old.run("print_owner", ROOT)).strip()
-                await old.run("serve", owner)
-                target = locate(layout.directory)
-                await new.run("clear", ROOT, NEW=target, OWNER=user)
-                await new.run("load", user, PART="schemas" if is_trial else "")
-                await new.run("assemble", ROOT, NEW=target, OWNER=user)
-                await new.run("check_settings", user, NEW=target)
-                if spec.user is not None:
-                    await new.run("hand_back", ROOT, NEW=target, OWNER=owner)
-            yield _Converted(new_copy.name, layout, int(match[1]))
+    async def _watch_start(self, app: str, data: DataFacts, upgrade: MajorUpgrade, start: FirstStart) -> None:
+        """Return once the upgrade is completed or rolled back."""
+        began_s = trio.current_time()
+        while True:
+            state, waited_s = self._fsm.state, trio.current_time() - began_s
+            tasks = [task for task in state.list_app_tasks(app) if task.wanted and not task.run]
+            verdict = first_start.judge_start(
+                tasks,
+                is_stopped=is_stopped(state, state.apps[app]),
+                has_opened=await self._has_opened(data, start),
+                waited_s=waited_s,
+            )
+            if verdict == "wait":
+                await trio.sleep(_POLL_S)
+                continue
+            command: AnyCommand = CompleteMajorUpgrade(app, upgrade.id)
+            undo = f"`hivemind database undo {in_command(app, state.apps[app].spec.namespace)}`"
+            if verdict == "failed":
+                problem = await self._explain(tasks, f"PostgreSQL {data.major} did not start")
+                command = AbortMajorUpgrade(app, upgrade.id, problem)
+            elif verdict == "unhealthy":
+                problem = await self._explain(tasks, f"PostgreSQL {data.major} is not healthy")
+                warning = f"{problem}. Clients may have committed, so only {undo} rolls the upgrade back"
+                command = CompleteMajorUpgrade(app, upgrade.id, warning)
+            elif verdict == "stopped":
+                warning = f"The app was stopped during its first start. If it does not start, {undo} rolls back"
+                command = CompleteMajorUpgrade(app, upgrade.id, warning)
+            # A rollback is refused while a job uses the volume.
+            if not isinstance(await insist(self._proposer, command), Refusal):
+                return
+            await trio.sleep(RETRY_S)
+
+    async def _has_opened(self, data: DataFacts, start: FirstStart) -> bool | None:
+        try:
+            return await first_start.read_digest(self._data, data.volume, data.directory) != start.control_digest
+        except VolumeError as error:
+            log.debug("control_file_not_read", volume=data.volume, reason=str(error))
+            return None
+
+    async def _explain(self, tasks: list[Task], problem: str) -> str:
+        """Return `problem` with the replica's status and the end of its log."""
+        if not tasks:
+            return problem
+        status = tasks[0].status
+        if reason := status.message or tasks[0].placement_message:
+            problem += f" ({reason})"
+        try:
+            return await explain_by_log(self._engine, status.engine_id, problem) if status.engine_id else problem
+        except EngineError as error:
+            return f"{problem}; its log cannot be read: {error}"

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from importlib.resources import files
 from pathlib import Path
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from runtime.databases.helpers import Helpers
-from runtime.engine.base import ContainerSpec, Mount
+from runtime.engine.base import ContainerSpec, Engine, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree
 from runtime.volumes.backups.commands import read_preset
@@ -27,6 +28,7 @@ ROOT = "0:0"
 _BENCH = "bench-"
 _REMOVAL_S = 30.0
 _LONGEST_OUTPUT_BYTES = 64 << 10
+_LOG_LINES = 20
 
 
 def locate(directory: str) -> str:
@@ -34,19 +36,24 @@ def locate(directory: str) -> str:
     return f"{VOLUME}/{directory}" if directory else VOLUME
 
 
-class Bench:
-    """A container that only waits. `variables` are those of workbench.sh."""
+def mount_copy(engine_name: str) -> Mount:
+    return Mount(kind="volume", source=engine_name, target=VOLUME, is_scratch=True)
 
-    def __init__(self, helpers: Helpers, engine_id: str, variables: Mapping[str, str]) -> None:
-        self._engine = helpers.engine
+
+class Bench:
+    """A container for the functions of workbench.sh. `mounts` and `variables` are those that the functions use."""
+
+    def __init__(self, engine: Engine, engine_id: str, mounts: Sequence[Mount], variables: Mapping[str, str]) -> None:
+        self.mounts = mounts
+        self._engine = engine
         self._engine_id = engine_id
         self._variables = {"VOLUME": VOLUME, "WORK": _WORK, **variables}
 
     async def run(self, function: str, user: str, **variables: str) -> str:
         """Call a function as `user`, and return its output. Raises DatabaseFailed."""
-        script = "\n".join((read_preset("common"), (files(__package__) / "workbench.sh").read_text(), function))
+        script = build_script(function)
         output, stderr, env = b"", StderrTail(), {**self._variables, **variables}
-        with _translate_errors():
+        with translate_errors():
             async with self._engine.exec_stream(self._engine_id, ["sh", "-c", script], env=env, user=user) as command:
                 while (received := await command.receive()) != ("stdout", b""):
                     if received[0] == "stderr":
@@ -57,6 +64,16 @@ class Bench:
         if status != 0:
             raise DatabaseFailed(stderr.explain("PostgreSQL has failed"))
         return output.decode(errors="replace")
+
+    async def is_running(self) -> bool:
+        """Raises DatabaseFailed."""
+        with translate_errors():
+            return (await self._engine.inspect(self._engine_id)).status == "running"
+
+    async def explain(self, problem: str) -> str:
+        """Return `problem` with the end of the container's log. Raises DatabaseFailed."""
+        with translate_errors():
+            return await explain_by_log(self._engine, self._engine_id, problem)
 
 
 class Workbench:
@@ -69,7 +86,7 @@ class Workbench:
 
     async def clear(self) -> None:
         """Remove what an earlier daemon has left. Raises DatabaseFailed."""
-        with _translate_errors():
+        with translate_errors():
             if await trio.to_thread.run_sync(self._root.exists):
                 await self._helpers.remove_all(lambda key: key.startswith(_BENCH) and key not in self._in_use)
                 for folder in await trio.Path(self._root).iterdir():
@@ -89,43 +106,79 @@ class Workbench:
         """Yield an empty directory that every user of a container may write to. Raises DatabaseFailed."""
         with self._take_key() as key:
             folder = trio.Path(self._root / key)
-            with _translate_errors():
+            with translate_errors():
                 await trio.Path(self._root).mkdir(mode=0o700, exist_ok=True)
                 await folder.mkdir()
                 await folder.chmod(0o1777)
             try:
                 yield Path(folder)
             finally:
-                with trio.CancelScope(shield=True), _translate_errors():
+                with trio.CancelScope(shield=True), translate_errors():
                     await trio.to_thread.run_sync(remove_tree, Path(folder))
 
-    @asynccontextmanager
-    async def open(self, app: AppSpec, engine_name: str, work: Path, **variables: str) -> AsyncIterator[Bench]:
+    def open(self, app: AppSpec, engine_name: str, work: Path, **variables: str) -> AbstractAsyncContextManager[Bench]:
         """Yield a container with the image and limits of `app`, and the copy `engine_name`. Raises DatabaseFailed."""
+        return self.open_with(app, [mount_copy(engine_name)], work, variables)
+
+    def open_with(
+        self,
+        app: AppSpec,
+        mounts: Sequence[Mount],
+        work: Path,
+        variables: Mapping[str, str],
+        like: ContainerSpec | None = None,
+    ) -> AbstractAsyncContextManager[Bench]:
+        """As `open`, with `mounts` in place of the copy. It also gets the mounts and the environment of `like`."""
         container = ContainerSpec(
             name="",
             image="",
             command=("sh",),
             args=("-c", "while sleep 3600; do :; done"),
-            mounts=(
-                Mount(kind="volume", source=engine_name, target=VOLUME, is_scratch=True),
-                Mount(kind="bind", source=str(work), target=_WORK),
-            ),
             cpu_limit_cores=app.resources.cpu_limit,
             memory_limit_bytes=app.resources.memory_limit_bytes,
         )
+        if like is not None:
+            container = replace(container, mounts=like.mounts, env=like.env, env_file=like.env_file)
+        return self._start(app, container, (*mounts, Mount(kind="bind", source=str(work), target=_WORK)), variables)
+
+    def open_beside(
+        self, other: Bench, app: AppSpec, container: ContainerSpec, **variables: str
+    ) -> AbstractAsyncContextManager[Bench]:
+        """Yield `container`, which runs its own command, with the copy and the work directory of `other`."""
+        return self._start(app, container, other.mounts, variables)
+
+    @asynccontextmanager
+    async def _start(
+        self, app: AppSpec, container: ContainerSpec, mounts: Sequence[Mount], variables: Mapping[str, str]
+    ) -> AsyncIterator[Bench]:
         with self._take_key() as key:
             try:
-                with _translate_errors():
-                    engine_id = await self._helpers.start(key, app, container)
-                yield Bench(self._helpers, engine_id, variables)
+                with translate_errors():
+                    wanted = replace(container, mounts=(*container.mounts, *mounts))
+                    engine_id = await self._helpers.start(key, app, wanted)
+                yield Bench(self._helpers.engine, engine_id, mounts, variables)
             finally:
-                with trio.move_on_after(_REMOVAL_S, shield=True), _translate_errors():
+                with trio.move_on_after(_REMOVAL_S, shield=True), translate_errors():
                     await self._helpers.remove(key)
 
 
+def build_script(function: str) -> str:
+    """Return the shell script that calls a function of workbench.sh."""
+    return "\n".join((read_preset("common"), (files(__package__) / "workbench.sh").read_text(), function))
+
+
+async def explain_by_log(engine: Engine, engine_id: str, problem: str) -> str:
+    """Return `problem` with the errors, or else the last lines, in a container's log. Raises EngineError."""
+    tail = StderrTail()
+    async with engine.logs(engine_id, tail=_LOG_LINES) as batches:
+        async for lines in batches:
+            tail.add(b"".join(line.text + b"\n" for line in lines))
+    return tail.explain(problem)
+
+
 @contextmanager
-def _translate_errors() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
+    """Raise the errors of the engine and of files as DatabaseFailed."""
     try:
         yield
     except (EngineError, OSError) as error:

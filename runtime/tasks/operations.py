@@ -37,7 +37,7 @@ from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from runtime.tasks.inputs import Failed, Progressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
 from runtime.volumes.anonymous import AnonymousVolumes
-from runtime.volumes.container_files import ContainerFiles
+from runtime.volumes.container_files import ContainerFiles, require_safe_mounts
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from runtime.volumes.scratch_keeper import ScratchKeeper
@@ -270,7 +270,7 @@ class Operations:
             service_links=self._make_service_links(spec.namespace) if spec.service_links else {},
             holding=self._find_holding(task_id),
         )
-        self._files.require_safe_mounts(container, task.app, spec.namespace)
+        require_safe_mounts(self._engine, self._volumes, container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)
         if side is None and spec.database is not None and image is not None:
             await check_major(spec, image, self._volumes)

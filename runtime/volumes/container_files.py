@@ -19,6 +19,21 @@ from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
 
 
+def require_safe_mounts(
+    engine: Engine, volumes: VolumeProvider, container: Mounting, owner: str, namespace: str
+) -> None:
+    """Raise InvalidSpec if a member could leave a volume by a `sub_path` of the app or job `owner`."""
+    state = volumes.state()
+    if not any(mount.sub_path for mount in container.volumes) or not is_confined(state, owner):
+        return
+    node = state.nodes.get(volumes.node_id)
+    if engine.sub_paths_can_escape and (node is None or not trusts(node, namespace)):
+        raise InvalidSpec(
+            "sub_path: this engine cannot keep the mount inside its volume. Mount the whole volume, upgrade the"
+            f" node to Docker 26, or have an admin add {namespace} to the node's label {TRUST_LABEL}"
+        )
+
+
 class ContainerFiles:
     """All methods take any container of a replica, and raise EngineError.
 
@@ -29,18 +44,6 @@ class ContainerFiles:
         self._engine = engine
         self._volumes = volumes
         self._scratch = scratch
-
-    def require_safe_mounts(self, container: Mounting, owner: str, namespace: str) -> None:
-        """Raise InvalidSpec if a member could leave a volume by a `sub_path` of the app or job `owner`."""
-        state = self._volumes.state()
-        if not any(mount.sub_path for mount in container.volumes) or not is_confined(state, owner):
-            return
-        node = state.nodes.get(self._volumes.node_id)
-        if self._engine.sub_paths_can_escape and (node is None or not trusts(node, namespace)):
-            raise InvalidSpec(
-                "sub_path: this engine cannot keep the mount inside its volume. Mount the whole volume, upgrade the"
-                f" node to Docker 26, or have an admin add {namespace} to the node's label {TRUST_LABEL}"
-            )
 
     async def provide(
         self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""

@@ -41,6 +41,11 @@ TABLE = (
     Row((f"POST {ONE}/restore", "KeepForUndo", "RenewCopy"), "a snapshot or copy, or says why not", "volume undo"),
     Row(("POST /databases/{app_name}/restore", "RestoreDatabase"), "the replaced data, for 7 days", "database undo"),
     Row(("FinishMajorUpgrade",), "the data of the earlier version and its image, for 7 days", "database undo"),
+    Row(
+        ("DELETE /databases/{app_name}/upgrade", "AbortMajorUpgrade"),
+        "the converted data, for 7 days",
+        "volume kept restore",
+    ),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),
     Row((f"PUT {ONE}/sync",), "the volume from before a deploy that overwrites or removes files", "volume undo"),
     Row((f"PUT {ONE}/file",), "the volume from before an upload that replaces a file", "volume undo"),

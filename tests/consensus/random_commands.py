@@ -187,7 +187,16 @@ def database_command(rng: random.Random, state: State) -> c.AnyCommand:
         c.BeginMajorUpgrade("db", image, rng.random() < 0.2),
         c.PassUpgradeCheck("db", upgrade, "fit"),
         c.AbortMajorUpgrade("db", upgrade, "no room"),
-        c.FinishMajorUpgrade(**new, upgrade=upgrade, source=source, mount_path="/", directory="new", major=major),
+        c.FinishMajorUpgrade(
+            **new,
+            upgrade=upgrade,
+            source=source,
+            mount_path="/",
+            directory="new",
+            major=major,
+            control_digest=rng.choice(["", "abc"]),
+        ),
+        c.CompleteMajorUpgrade("db", upgrade),
         c.UndoVolume(volume, _some_kept(rng, state)),
     ]
     return rng.choice(commands)

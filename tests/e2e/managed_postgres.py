@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 
 PASSPHRASE = "correct horse"
 APPLICATION = "web"
-_STAY_CONNECTED = r"trap exit INT TERM; while :; do echo 'SELECT 1 \watch 1' | psql -w >/dev/null & wait; sleep 1; done"
+STAY_CONNECTED = r"trap exit INT TERM; while :; do echo 'SELECT 1 \watch 1' | psql -w >/dev/null & wait; sleep 1; done"
 
 
 @contextmanager
@@ -48,7 +48,7 @@ class Postgres(Database):
         application = {
             "name": APPLICATION,
             "image": self._image,
-            "command": ["sh", "-c", _STAY_CONNECTED],
+            "command": ["sh", "-c", STAY_CONNECTED],
             "env": {"PGHOST": "db", "PGUSER": "postgres", "PGAPPNAME": APPLICATION, "PGCONNECT_TIMEOUT": "3"},
             "secrets": [{"name": "password", "env": "PGPASSWORD"}],
             "depends_on": [{"app": "db"}],

@@ -24,6 +24,9 @@ pytestmark = [
     pytest.mark.skipif(why_missing(15, 18) is not None, reason=why_missing(15, 18) or ""),
     pytest.mark.timeout(900),
 ]
+_PAGES = {
+    page.stem: page for page in (*pages(["postgres"]), *pages(["postgres-recovery"]), *pages(["postgres-upgrades"]))
+}
 _PSQL = "hivemind exec db -n shop -- psql -U postgres -At -c"
 _FILES = "echo secret > key.txt; echo 'correct horse' > passphrase.txt"
 
@@ -40,7 +43,7 @@ class Walk:
 
     def follow(self, topic: str, start: str, end: str | None = None, given: str = "") -> None:
         """Follow a page from `start` up to `end` or to its end, after the commands `given`."""
-        text = pages([topic])[0].read_text()
+        text = _PAGES[topic].read_text()
         first = text.index(start)
         self._piece.write_text(text[first : None if end is None else text.index(end, first)])
         self._reader.follow(self._piece, given)

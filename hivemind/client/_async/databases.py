@@ -59,11 +59,12 @@ class AsyncDatabaseMethods(AsyncOperations):
     async def upgrade_database(self, name: str, image: str, *, check: bool | None = None) -> models.DatabaseUpgrade:
         """Convert a database for a later major version, and give its app that image. The answer comes at once.
 
-        A check comes first. The app is then stopped during the conversion. Its data from before is kept for an undo.
+        A check comes first. The app is then stopped during the conversion. If the new version does not start, the
+        upgrade is rolled back. Otherwise the data from before is kept for an undo.
         """
         body = given({"image": image, "check": check})
         return typed(await self.post(f"/databases/{path_part(name)}/upgrade", body), models.DatabaseUpgrade)
 
     async def cancel_database_upgrade(self, name: str) -> models.Done:
-        """End a major upgrade that goes on. The app starts again with its data unchanged."""
+        """End a major upgrade that goes on. The app starts again with the data and the image from before."""
         return typed(await self.delete(f"/databases/{path_part(name)}/upgrade"), models.Done)

@@ -12,14 +12,16 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True):
     """The running or the last major upgrade.
 
     Attributes:
-        stage: `checking` while the app runs, and `converting` while it is stopped. It ends as `completed`, `failed`, or
-            as `checked` if only the check was asked for.
+        stage: `checking` while the app runs, `converting` while it is stopped, and `starting` until the new version
+            serves. It ends as `completed`, `failed`, or as `checked` if only the check was asked for.
+        warnings: what the upgrade drops or could not check; empty until the check has passed.
     """
 
     id: str
     image: str
     stage: str
     message: str
+    warnings: list[str] = field(default_factory=list)
     started_at: datetime
     finished_at: datetime | None
 

@@ -13,6 +13,7 @@ from consensus.log.entry import CommandId
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.copy_record import CopyName, copy_id, unique_name
 from consensus.model.database import Database, DataFacts, ServerImage, guess_major
+from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -21,6 +22,8 @@ from consensus.model.volume_group import Promotion, StoragePoolReport, VolumePol
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_confirmer, find_present_data, find_stream
+from consensus.queries.followed_apps import awaits_restart
+from consensus.queries.undo import find_undo
 from consensus.queries.volume_groups import find_group
 from consensus.store.indexes import rebuild_indexes
 from tests.consensus.making import Feed, running, spec
@@ -368,6 +371,78 @@ def test_an_aborted_upgrade_starts_the_app_as_it_was(site):
     site.accepted(c.AbortMajorUpgrade("db", upgrade, "no room"))
     assert (site.row.upgrade.message, site.runs, site.live) == ("no room", ("postgres:15", OLD_PATH, 1), before)
     assert "has ended" in site.refused(site.make_finish())
+
+
+def start_new_version(site):
+    """Return the upgrade, and the engine's name of the data from before."""
+    upgrade, before = site.begin_upgrade(), site.live.engine_name
+    site.accepted(c.PassUpgradeCheck("db", upgrade, "fit", ("slots",)))
+    assert site.row.upgrade.warnings == ("slots",)
+    assert "not been converted" in site.refused(c.CompleteMajorUpgrade("db", upgrade))
+    site.accepted(*[replace(site.make_finish(), control_digest="abc", warnings=("more slots",))] * 2)
+    assert (site.row.upgrade.stage, site.runs) == ("starting", ("postgres:18", NEW_PATH, 1))
+    return upgrade, before
+
+
+def test_the_old_data_stays_until_the_new_version_has_started(site):
+    upgrade, before = start_new_version(site)
+    kept = site.report_kept(before)
+    site.refused(c.ExpireKeptCopy(kept))
+    assert "is being upgraded" in site.refused(c.CreateDeployment("db", Change(image="postgres:18.1"), execute=True))
+    site.accepted(c.CompleteMajorUpgrade("db", upgrade, "unhealthy"))
+    assert (site.row.upgrade.stage, site.row.upgrade.warnings) == ("completed", ("more slots", "unhealthy"))
+    assert "has ended" in site.refused(c.AbortMajorUpgrade("db", upgrade, "late"))
+    site.accepted(c.ExpireKeptCopy(kept))
+
+
+def test_a_failed_start_brings_the_old_data_and_image_back(site):
+    upgrade, before = start_new_version(site)
+    converted, abort = site.live.engine_name, c.AbortMajorUpgrade("db", upgrade, "It did not start")
+    site.accepted(abort)
+    assert (site.row.upgrade.stage, site.runs, site.live.engine_name) == (
+        "failed",
+        ("postgres:15", OLD_PATH, 1),
+        before,
+    )
+    assert site.row.upgrade.message == "It did not start. Rolled back to version 15 and its data"
+    assert copy_id(converted) in site.state.kept_copies
+    assert find_undo(site.state, site.state.volumes["data"]) is None
+
+
+def test_a_start_on_a_lost_node_can_be_cancelled(site):
+    upgrade, _ = start_new_version(site)
+    site.accepted(c.SetNodeStatus(node_id="n1", expected=NodeStatus.READY, status=NodeStatus.LOST))
+    site.accepted(c.AbortMajorUpgrade("db", upgrade, "It was cancelled"))
+    assert "not rolled back: run `hivemind database undo db" in site.row.upgrade.message
+    assert site.runs == ("postgres:18", NEW_PATH, 1)
+
+
+def test_the_upgrade_of_a_stopped_app_awaits_no_start(site):
+    site.accepted(c.StopApp("db"))
+    site.accepted(c.PassUpgradeCheck("db", site.begin_upgrade(), "fit"))
+    site.accepted(replace(site.make_finish(), control_digest="abc"))
+    assert (site.row.upgrade.stage, site.runs) == ("completed", ("postgres:18", NEW_PATH, 0))
+
+
+@pytest.mark.parametrize(
+    ("major", "is_changed", "expected"), [(18, False, True), (17, False, False), (18, True, False)]
+)
+def test_only_a_trial_of_the_same_upgrade_spares_the_load_of_rows(site, major, is_changed, expected):
+    site.accepted(c.PassUpgradeCheck("db", site.begin_upgrade(is_trial=True), "fit"))
+    if is_changed:
+        site.deploy(Change(image="postgres:15.8"))
+    site.begin_upgrade(major)
+    assert site.row.upgrade.is_rehearsed == expected
+
+
+@pytest.mark.parametrize("follows", [True, False])
+def test_apps_that_follow_the_database_restart_after_a_restore_and_its_undo(site, follows):
+    site.accepted(c.DeployApp(spec("web", depends_on=[Dependency(app="db", restart=follows)])))
+    before = site.live.engine_name
+    site.accepted(site.make_restore())
+    assert awaits_restart(site.state, site.state.apps["web"]) == follows
+    site.undo(site.report_kept(before))
+    assert site.state.apps["db"].generation == 1 + 2 * follows
 
 
 def test_each_undo_brings_the_image_of_its_data(site):

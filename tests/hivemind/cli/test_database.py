@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hivemind.cli.commands.apps import update
-from hivemind.cli.commands.volumes import database
+from hivemind.cli.commands.volumes import database, losses
 from hivemind.cli.main import cli
 from hivemind.client import Client, SyncClient, plain
 
@@ -24,19 +24,25 @@ class Server:
     def __init__(self) -> None:
         self.app: dict[str, Any] = {"name": "db", "image": "pg:17", "volumes": [{"name": "data", "mount_path": "/a/b"}]}
         self.stage = "completed"
+        self.warnings: list[str] = []
         self.posts: list[tuple[Any, float]] = []
 
     def answer(self, method: str, path: str, body: Any, timeout_s: float) -> Any:
         if method == "POST":
             self.posts.append((body, timeout_s))
-            if path.endswith("/upgrade") and self.stage == "completed":
+            if path.endswith("/upgrade") and self.stage == "completed" and not body["check"]:
                 self.app = {**self.app, "image": "pg:18", "volumes": [{"name": "data", "mount_path": "/a"}]}
             restored = {"volume": "data", "restored_to": "", "schedule": "nightly", "backup": "base"}
             return {"name": "db", "namespace": "default", "id": "1", "message": "The answer", **restored}
         if path.startswith("/api/apps"):
             return self.app
         upgrade = {"id": "1", "image": "pg:18", "stage": self.stage, "message": "The result", "finished_at": "now"}
-        return {"name": "db", "namespace": "default", "volume": "data", "upgrade": upgrade}
+        return {
+            "name": "db",
+            "namespace": "default",
+            "volume": "data",
+            "upgrade": {**upgrade, "warnings": self.warnings},
+        }
 
 
 @pytest.fixture
@@ -68,8 +74,8 @@ def east_of_utc() -> Iterator[None]:
     time.tzset()
 
 
-def run(command: str) -> Result:
-    return CliRunner().invoke(cli, ["--server", "http://127.0.0.1:9", *shlex.split(command)])
+def run(command: str, typed: str | None = None) -> Result:
+    return CliRunner().invoke(cli, ["--server", "http://127.0.0.1:9", *shlex.split(command)], input=typed)
 
 
 @pytest.mark.usefixtures("east_of_utc")
@@ -109,6 +115,27 @@ def test_an_upgrade_ends_with_the_lines_to_change(server: Server) -> None:
     done = run("database upgrade db --image pg:18")
     assert done.exit_code == 0, done.output
     assert done.output.endswith("before the next deploy:\n  image: pg:18\n  volumes: data:/a\n")
+
+
+@pytest.mark.parametrize("flags", ["", "--check", "--yes"])
+def test_a_script_is_warned_of_what_an_upgrade_drops(server: Server, flags: str) -> None:
+    server.warnings = ["Slots are dropped"]
+    done = run(f"database upgrade db --image pg:18 {flags}")
+    assert (done.exit_code, len(server.posts), done.stderr.count("warning: Slots are dropped")) == (0, 1, 1)
+
+
+@pytest.mark.parametrize("flags", ["", "--detach"])
+@pytest.mark.parametrize(("typed", "checks"), [("y", [True, False]), ("n", [True])])
+def test_a_person_consents_after_the_check(
+    server: Server, monkeypatch: pytest.MonkeyPatch, flags: str, typed: str, checks: list[bool]
+) -> None:
+    for module in (database, losses):
+        monkeypatch.setattr(module, "may_ask", lambda yes: not yes)
+    server.warnings = ["Slots are dropped"]
+    done = run(f"database upgrade db --image pg:18 {flags}", typed)
+    assert [body["check"] for body, _ in server.posts] == checks
+    before, question, after = done.stderr.partition("despite these warnings?")
+    assert (before.count("Slots are dropped"), bool(question), after.count("Slots")) == (1, True, 0)
 
 
 def test_a_failed_upgrade_exits_with_its_reason(server: Server) -> None:

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from consensus.model.mounts import VolumeMount
 from runtime.databases import positions, replay, settings
+from runtime.databases.conversion import choose_layout
 from runtime.databases.positions import Timeline
-from runtime.databases.upgrade import choose_layout
 from runtime.databases.versions import check_major, locate_in_volume
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes.results import DatabaseFailed, VolumeError

@@ -37,8 +37,9 @@ _COLUMNS = {
 _START_S = 900.0
 """How long the commands wait for a server to start. That of a copy or a restore may have WAL to replay."""
 _STAGES = {
-    "checking": "checking that the new version accepts the schemas and the settings",
+    "checking": "rehearsing the upgrade on a snapshot",
     "converting": "stopped; converting the data",
+    "starting": "starting the new version",
 }
 
 
@@ -226,7 +227,7 @@ def restore(
 @database.command()
 @click.argument("name")
 @click.option("--image", help="Image of the later major version, such as postgres:18.")
-@click.option("--check", is_flag=True, help="Only check the schemas and the settings. The app keeps running.")
+@click.option("--check", is_flag=True, help="Only rehearse the upgrade, and list what it drops. The app keeps running.")
 @click.option("--cancel", is_flag=True, help="End the upgrade that goes on. The data stays as it was.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the upgrade to finish.")
 @add_yes_option
@@ -234,7 +235,8 @@ def restore(
 def upgrade(session: Session, name: str, image: str | None, check: bool, cancel: bool, detach: bool, yes: bool) -> None:
     """Convert a database for a later major version.
 
-    A check comes first. The app is then stopped while its data is dumped and loaded. `database undo` goes back.
+    A check comes first, and lists what the upgrade drops. The app is then stopped while its data is dumped and loaded.
+    If the new version does not start, the upgrade is rolled back. Later, `database undo` goes back.
     """
     if cancel and (image is not None or check):
         raise click.UsageError("--cancel: expected neither --image nor --check with it")
@@ -245,42 +247,55 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
     if cancel:
         show(session.output, session.ask(lambda client: client.delete(path)))
         return
+    warned: set[str] = set()
+
+    def begin(*, is_trial: bool) -> Row:
+        begun = session.ask(lambda client: client.post(path, {"image": image, "check": is_trial}))
+        return print_warnings(session.output, begun)
+
     if not check and may_ask(yes=yes):
-        confirm(f"After a check, {name} is stopped until its data is converted for {image}. Upgrade it?", yes=yes)
+        trial = _wait_for_upgrade(session, row, begin(is_trial=True)["id"], "check", warned)
+        print_remark(f"{escape_controls(trial['message'])}.")
+        confirm(f"Stop {name} and upgrade it to {image}{', despite these warnings' if warned else ''}?", yes=yes)
     before = _fetch_app(session, name)
-    begun = session.ask(lambda client: client.post(path, {"image": image, "check": check}))
-    begun, argument = print_warnings(session.output, begun), session.qualify(name)
+    begun, argument = begin(is_trial=check), session.qualify(name)
     if detach:
         show(session.output, begun)
-        print_remark(f"`hivemind database info {argument}` shows the progress.")
+        print_remark(f"`hivemind database info {argument}` shows the progress, and what the upgrade drops.")
         if not check:
             print_remark(
                 f"If a file describes {name}, give it the image and the mount path that"
                 f" `hivemind app export {argument}` shows after the upgrade."
             )
         return
-    with explain_interrupt(
-        f"The upgrade goes on: `hivemind database info {argument}` shows it, and"
-        f" `hivemind database upgrade {argument} --cancel` ends it"
-    ):
-        result = session.run(lambda client: _follow_upgrade(client, name, begun["id"]))
-    answer = {"name": name, "namespace": row["namespace"], **result}
-    if session.output == "table":
-        answer = {key: answer[key] for key in ("name", "image", "stage", "message")}
-    if result["stage"] == "failed":
-        if session.output != "table":
-            show(session.output, answer)
-        what = "check" if check else "upgrade"
-        click.echo(f"hivemind: the {what} of {name} has failed: {escape_controls(result['message'])}", err=True)
-        raise SystemExit(Exit.GENERAL)
+    answer = _wait_for_upgrade(session, row, begun["id"], "check" if check else "upgrade", warned)
     if check:
         show(session.output, answer)
     else:
         _finish_replacement(session, before, answer)
 
 
-async def _follow_upgrade(client: Client, name: str, upgrade_id: str) -> Row:
-    """Print each stage of an upgrade, and return the upgrade at its end. Raises click.ClickException."""
+def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, warned: set[str]) -> Row:
+    """Return the result of an upgrade or a check, or exit if it has failed. `warned` has the printed warnings."""
+    name, argument = row["name"], session.qualify(row["name"])
+    with explain_interrupt(
+        f"The {what} goes on: `hivemind database info {argument}` shows it, and"
+        f" `hivemind database upgrade {argument} --cancel` ends it"
+    ):
+        result = session.run(lambda client: _follow_upgrade(client, name, upgrade_id, warned))
+    answer = {"name": name, "namespace": row["namespace"], **result}
+    if session.output == "table":
+        answer = {key: answer[key] for key in ("name", "image", "stage", "message")}
+    if result["stage"] == "failed":
+        if session.output != "table":
+            show(session.output, answer)
+        click.echo(f"hivemind: the {what} of {name} has failed: {escape_controls(result['message'])}", err=True)
+        raise SystemExit(Exit.GENERAL)
+    return answer
+
+
+async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: set[str]) -> Row:
+    """Print each stage and each warning of an upgrade, and return it at its end. Raises click.ClickException."""
     from hivemind.watching.polling import look_until
 
     seen: Row = {}
@@ -292,6 +307,10 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str) -> Row:
             if seen:
                 raise click.ClickException(f"another upgrade of {name} has begun, so the result of this one is gone")
             return False  # This node has not applied its beginning yet.
+        for text in found.get("warnings", ()):
+            if text not in warned:
+                warned.add(text)
+                warn(escape_controls(text))
         if found["stage"] != seen.get("stage") and found["stage"] in _STAGES:
             print_remark(f"{name}: {_STAGES[found['stage']]}")
         seen = found

@@ -40,7 +40,8 @@ func (c *Client) UpgradeDatabase(ctx context.Context, name, image string, check 
 	return one[types.DatabaseUpgrade](ctx, c, post, "/databases/"+part(name)+"/upgrade", body)
 }
 
-// CancelDatabaseUpgrade ends a major upgrade that goes on. The app starts again with its data unchanged.
+// CancelDatabaseUpgrade ends a major upgrade that goes on. The app starts again with the data and the image from
+// before.
 func (c *Client) CancelDatabaseUpgrade(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/databases/"+part(name)+"/upgrade", nil)
 }

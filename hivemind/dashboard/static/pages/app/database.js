@@ -153,7 +153,7 @@ function Version({ database, app }) {
   const mount = app.volumes?.find((/** @type {any} */ one) => one.name === database.volume);
   const action =
     upgrade && !upgrade.finished_at
-      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app keeps its data and its image."
+      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app gets its data and its image from before the upgrade."
           command=${["database", "upgrade", name, "--cancel", ...inNamespace(namespace)]} run=${() => del(pathOf(database, "/upgrade"))} done="Upgrade cancelled" />`
       : html`<${Upgrade} database=${database} />`;
   return html`<${Panel} title="Version" actions=${action}>
@@ -161,6 +161,7 @@ function Version({ database, app }) {
       ["Data", database.version && `PostgreSQL ${database.version}`],
       ["Last upgrade or check", upgrade && html`<code>${upgrade.image}</code>, begun <${Ago} at=${upgrade.started_at} />`],
       ["Its state", upgrade && html`<${Status} of=${upgrade.stage} tone=${upgrade.stage === "checked" ? "good" : undefined} why=${upgrade.message} />`],
+      ["Warnings", upgrade?.warnings?.length > 0 && html`<${UpgradeWarnings} upgrade=${upgrade} />`],
       [
         "If a file describes the app",
         upgrade?.stage === "completed" && html`It needs <code>image: ${app.image}</code>${mount && html` and the volume <code>${mount.name}:${mount.mount_path}</code>`} before the next deploy.`,
@@ -168,6 +169,9 @@ function Version({ database, app }) {
     ]} />
   <//>`;
 }
+
+/** What an upgrade drops, or could not check. @param {{upgrade: any}} props */
+const UpgradeWarnings = ({ upgrade }) => (upgrade.warnings ?? []).map((/** @type {string} */ text) => html`<p class="warning">${prose(text)}.</p>`);
 
 /** @param {{database: any}} props */
 function Upgrade({ database }) {
@@ -179,7 +183,8 @@ function Upgrade({ database }) {
     command=${["database", "upgrade", name, "--image", image || "IMAGE", ...(check ? ["--check"] : []), ...inNamespace(namespace)]}
     run=${() => post(pathOf(database, "/upgrade"), { image, check })} done=${check ? "Check started" : "Upgrade started"}>
     ${field("image", "Image", { required: true, hint: "Such as postgres:18.", more: { autofocus: true } })}
-    ${field("check", "Only check", { hint: "Finds out whether the new version accepts the schemas and the settings. The app keeps running." })}
+    ${field("check", "Only check", { hint: "Rehearses the upgrade on a snapshot, and lists what it drops. The app keeps running." })}
     ${!check && html`<p class="warning">After the check, ${name} is stopped while its data is dumped and loaded.</p>`}
+    ${!check && (upgrade?.stage === "checked" && upgrade.image === image ? html`<${UpgradeWarnings} upgrade=${upgrade} />` : html`<p class="warning">Run the check first to see what the upgrade drops, such as replication slots.</p>`)}
   <//>`;
 }

@@ -49,10 +49,12 @@ type WalArchive struct {
 type MajorUpgrade struct {
 	ID    string `json:"id"`
 	Image string `json:"image"`
-	// Stage: checking while the app runs, and converting while it is stopped. It ends as completed, failed, or as
-	// checked if only the check was asked for.
-	Stage      string     `json:"stage"`
-	Message    string     `json:"message"`
+	// Stage: checking while the app runs, converting while it is stopped, and starting until the new version serves. It
+	// ends as completed, failed, or as checked if only the check was asked for.
+	Stage   string `json:"stage"`
+	Message string `json:"message"`
+	// Warnings: what the upgrade drops or could not check; empty until the check has passed.
+	Warnings   []string   `json:"warnings"`
 	StartedAt  time.Time  `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 }

@@ -1,0 +1,204 @@
+"""Converts the data of a database for another major version, in a new copy of its volume.
+
+`pg_upgrade` needs the programs of both versions in one file system, and an image has only one. So the old image serves
+a snapshot of the volume, and the new one loads a dump of it. That also builds all indexes with the collations of the
+new image.
+
+The service is first started with the new image on an empty cluster. That shows whether it accepts its arguments and
+files. The load then runs in the same container, in a second server with the same configuration, but without workers.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from importlib.resources import files
+from pathlib import Path
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.database import DataFacts, ServerImage
+from consensus.model.namespace import short
+from consensus.queries.databases import apply_server_image, find_data_mount
+from runtime.databases.first_start import read_copy_digest
+from runtime.databases.rehearsal import Rehearsals, StartFailed
+from runtime.databases.versions import locate_in_volume
+from runtime.databases.workbench import ROOT, Bench, Workbench, locate, mount_copy
+from runtime.volumes.data import VolumeData
+from runtime.volumes.results import DatabaseFailed
+
+_VERSION = re.compile(r"\(PostgreSQL\) ([0-9]+)")
+_MOST_LOSSES = 20
+_LONGEST_LOSS = 1000
+
+
+class Layout(Struct, frozen=True):
+    """Where the volume is mounted for the new image, or "" as before, and where the data is in it."""
+
+    mount_path: str
+    directory: str
+
+
+def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> Layout:
+    """Return how the volume gets the path `data_directory` of the container. Raises DatabaseFailed."""
+    place = locate_in_volume(spec, data_directory or "/")
+    if place is not None and place[0] == volume:
+        return Layout("", place[1])
+    # The official image of version 18 expects the volume one level higher.
+    if (mount := find_data_mount(spec, volume)) is not None:
+        parent = posixpath.dirname(posixpath.normpath(mount.mount_path))
+        moved = replace(spec, volumes=[replace(mount, mount_path=parent) if m is mount else m for m in spec.volumes])
+        is_free = parent != "/" and all(posixpath.normpath(each.mount_path) != parent for each in spec.volumes)
+        if is_free and (place := locate_in_volume(moved, data_directory or "/")) is not None and place[0] == volume:
+            return Layout(parent, place[1])
+    raise DatabaseFailed(
+        f"{spec.image} keeps its data in {data_directory or 'an unknown place'}, which is not in volume"
+        f" {short(volume)}: set PGDATA in the app to the present data directory first"
+    )
+
+
+class Conversion(Struct, frozen=True, kw_only=True):
+    """What to convert.
+
+    Attributes:
+        is_trial: whether the service still runs, and the result is discarded.
+        has_rows: False to load only the schemas.
+    """
+
+    spec: AppSpec
+    data: DataFacts
+    to: ServerImage
+    is_trial: bool
+    has_rows: bool = True
+
+
+class Converted(Struct, frozen=True, kw_only=True):
+    """A copy with converted data.
+
+    Attributes:
+        warnings: what was not carried over, and what could not be checked.
+        control_digest: as in `FirstStart`.
+    """
+
+    engine_name: str
+    layout: Layout
+    major: int
+    warnings: tuple[str, ...]
+    control_digest: str
+
+
+def read_losses_query() -> str:
+    return (files(__package__) / "upgrade_losses.sql").read_text()
+
+
+def parse_losses(output: str) -> list[str]:
+    """Return the lines of `list_losses`, which users have named, as printable text of a bounded size."""
+    lines = [
+        "".join(c if c.isprintable() else " " for c in line[:_LONGEST_LOSS]) for line in output.split("\n") if line
+    ]
+    rest = len(lines) - _MOST_LOSSES
+    return lines if rest <= 0 else [*lines[:_MOST_LOSSES], f"There are {rest} more such warnings about other databases"]
+
+
+class Converter:
+    """All methods raise VolumeError."""
+
+    def __init__(self, data: VolumeData, workbench: Workbench, rehearsals: Rehearsals) -> None:
+        self._data = data
+        self._workbench = workbench
+        self._rehearsals = rehearsals
+
+    async def convert(self, job: Conversion) -> Converted:
+        """Return a copy that the caller must have the cluster record. That of a trial is already removed."""
+        spec, data, name = job.spec, job.data, job.data.volume
+        new_spec = apply_server_image(spec, name, job.to)
+        variables = {"DATA": locate(data.directory), "PRELOADED": data.preloaded, "SUPERUSER": data.superuser}
+        async with self._data.drafting(name, name, is_clone=True, is_kept=not job.is_trial) as copy:
+            async with AsyncExitStack() as stack:
+                work = await stack.enter_async_context(self._workbench.make_folder())
+                new = await stack.enter_async_context(self._workbench.open(new_spec, copy.name, work, **variables))
+                version, pgdata, user = [*(await new.run("describe_image", ROOT)).split("\n"), "", ""][:3]
+                if (match := _VERSION.search(version)) is None or int(match[1]) <= data.major:
+                    found = f"PostgreSQL {match[1]}" if match else "no PostgreSQL"
+                    raise DatabaseFailed(f"{new_spec.image} has {found}: expected a later version than {data.major}")
+                layout = choose_layout(new_spec, name, spec.env.get("PGDATA") or pgdata)
+                new_spec = apply_server_image(spec, name, replace(job.to, mount_path=layout.mount_path))
+                old_owner = await stack.enter_async_context(self._serve_old(job, work, variables))
+                target = locate(layout.directory)
+                await new.run("clear", ROOT, NEW=target, OWNER=user)
+                await new.run("initialize", user)
+                warnings = parse_losses(await new.run("list_losses", user, QUERY=read_losses_query()))
+                await new.run("furnish", ROOT, NEW=target, OWNER=user if spec.user is None else old_owner)
+                variables |= {"NEW": target, "PART": "" if job.has_rows else "schemas"}
+                try:
+                    owner = await self._load_as_service(job, new_spec, copy.name, new, variables)
+                except StartFailed as failure:
+                    warnings.append(await self._excuse(job, failure))
+                    owner = await _hand_to_server(new, target)
+                    await new.run("load_alone", owner, **variables)
+                await new.run("assemble", ROOT, NEW=target, OWNER=owner)
+            digest = await trio.to_thread.run_sync(read_copy_digest, name, Path(copy.path), layout.directory)
+        return Converted(
+            engine_name=copy.name, layout=layout, major=int(match[1]), warnings=tuple(warnings), control_digest=digest
+        )
+
+    @asynccontextmanager
+    async def _serve_old(self, job: Conversion, work: Path, variables: dict[str, str]) -> AsyncIterator[str]:
+        """Serve a snapshot with the old image, and yield the owner of its data."""
+        name = job.data.volume
+        async with (
+            self._data.drafting(name, name, is_clone=True, is_kept=False) as copy,
+            self._rehearsals.prepare(job.spec, name, copy.name) as service,
+            self._workbench.open_with(job.spec, [mount_copy(copy.name)], work, variables, service.container) as bench,
+        ):
+            owner = (await bench.run("print_owner", ROOT)).strip()
+            await bench.run("serve", owner, IS_STOPPED="" if job.is_trial else "yes")
+            yield owner
+
+    async def _load_as_service(
+        self, job: Conversion, spec: AppSpec, engine_name: str, new: Bench, variables: dict[str, str]
+    ) -> str:
+        """Return the owner of the loaded data. Raises StartFailed before anything is loaded."""
+        async with (
+            self._rehearsals.prepare(spec, job.data.volume, engine_name) as service,
+            self._rehearsals.start(service, new, variables["NEW"], **variables) as bench,
+        ):
+            owner = await _hand_to_server(new, variables["NEW"])
+            await bench.run("load_as_service", owner)
+        return owner
+
+    async def _excuse(self, job: Conversion, failure: StartFailed) -> str:
+        """Return a warning if the present image cannot start in a rehearsal either. Otherwise raise DatabaseFailed."""
+        if failure.is_bad_configuration or await self._can_rehearse(job):
+            advice = "Change the service so that both versions accept it, and deploy that first"
+            raise DatabaseFailed(f"the service does not start with {job.to.image}: {failure}. {advice}") from failure
+        return (
+            "The service's arguments and files were not checked, and the load does not use its settings, because"
+            f" neither version starts without its network, sidecars and init containers: {failure}"
+        )
+
+    async def _can_rehearse(self, job: Conversion) -> bool:
+        name = job.data.volume
+        async with (
+            self._data.drafting(name, name, is_clone=True, is_kept=False) as copy,
+            self._workbench.make_folder() as work,
+            self._workbench.open(job.spec, copy.name, work) as observer,
+            self._rehearsals.prepare(job.spec, name, copy.name) as service,
+        ):
+            try:
+                async with self._rehearsals.start(service, observer, locate(job.data.directory)):
+                    return True
+            except StartFailed:
+                return False
+
+
+async def _hand_to_server(bench: Bench, target: str) -> str:
+    """Give the cluster for the load to the user that the entrypoint has given `target` to, and return that user."""
+    owner = (await bench.run("print_owner", ROOT, DATA=target)).strip()
+    await bench.run("hand_over", ROOT, NEW=target, OWNER=owner)
+    return owner

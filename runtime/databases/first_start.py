@@ -1,0 +1,58 @@
+"""Watches the first start after a major upgrade, and decides whether the upgrade is completed or rolled back.
+
+A server rewrites its control file before it takes the first connection. While that file is unchanged, no client has
+committed anything, so a rollback loses nothing. After that, only a person may go back.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Literal
+
+import trio
+
+from consensus.model.task import Health, Task
+from runtime.volumes import browsing
+from runtime.volumes.data import VolumeData
+from runtime.volumes.disk_errors import disk_errors
+
+START_S = 300.0
+"""How long the replica may take to serve. Its image is on the node, and its data needs no recovery."""
+_CONTROL_FILE = "global/pg_control"
+_CONTROL_BYTES = 8192
+
+Verdict = Literal["wait", "serving", "stopped", "unhealthy", "failed"]
+
+
+def judge_start(tasks: Sequence[Task], *, is_stopped: bool, has_opened: bool | None, waited_s: float) -> Verdict:
+    """Return the state of the first start. Pure.
+
+    Args:
+        tasks: the app's wanted replicas.
+        is_stopped: whether a user has stopped the app.
+        has_opened: whether a server has opened the new data; None if that is not known.
+    """
+    if is_stopped:
+        return "stopped"
+    if has_opened and any(task.status.serves for task in tasks):
+        return "serving"
+    statuses = [task.status for task in tasks]
+    has_failed = any(each.state.terminal or each.restart_count or each.health is Health.UNHEALTHY for each in statuses)
+    if waited_s < START_S and (has_opened is None or not has_failed):
+        return "wait"
+    return "failed" if has_opened is False else "unhealthy"
+
+
+def read_copy_digest(volume: str, root: Path, directory: str) -> str:
+    """Return the digest of the control file in a copy of a volume. Blocks. Raises VolumeError."""
+    with disk_errors(volume), browsing.open_file(root, posixpath.join(directory, _CONTROL_FILE)) as file:
+        return hashlib.sha256(file.read(_CONTROL_BYTES)).hexdigest()[:16]
+
+
+async def read_digest(data: VolumeData, volume: str, directory: str) -> str:
+    """As `read_copy_digest`, for the volume's live data."""
+    live = await data.locate(volume)
+    return await trio.to_thread.run_sync(read_copy_digest, volume, Path(live.path), directory)

@@ -1,0 +1,73 @@
+"""Says what a point-in-time restore does not bring back, as far as the live server has such objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+
+import msgspec
+import structlog
+import trio
+from msgspec import Struct
+
+from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first
+from runtime.databases.settings import PREFIX
+
+log = structlog.get_logger()
+
+QUERY = f"""SELECT json_build_object(
+    'slots', ARRAY(SELECT slot_name FROM pg_replication_slots WHERE slot_name !~ '^{PREFIX}' ORDER BY 1),
+    'subscriptions', ARRAY(SELECT subname FROM pg_subscription ORDER BY 1),
+    'unlogged', ARRAY(SELECT datname FROM pg_database WHERE EXISTS (
+        SELECT FROM pg_ls_dir('base/' || oid, true, false) AS file WHERE file ~ '_init$') ORDER BY 1))"""
+_ANSWER_S = 10.0
+_LISTED = 10
+_UNKNOWN = "if the database has replication slots, they are dropped, and its subscriptions skip the later changes"
+
+
+class Affected(Struct, frozen=True):
+    """The names of a server's slots and subscriptions, and of its databases that have unlogged tables."""
+
+    slots: list[str]
+    subscriptions: list[str]
+    unlogged: list[str]
+
+
+def describe_losses(found: Affected, *, replaces: bool) -> list[str]:
+    """Return the warnings of a restore. One beside the live database leaves its replication alone. Pure."""
+    warnings = []
+    if replaces and found.slots:
+        warnings.append(
+            f"replication slots are dropped: {_join(found.slots)}. Their consumers have rows that the restore takes"
+            " back: create the slots again, and have the consumers copy all data again"
+        )
+    if replaces and found.subscriptions:
+        warnings.append(
+            f"subscriptions do not get the changes since the restored time again: {_join(found.subscriptions)}."
+            " Drop each one, truncate its tables, and create it again"
+        )
+    if found.unlogged:
+        warnings.append(f"unlogged tables are restored empty, in these databases: {_join(found.unlogged)}")
+    return warnings
+
+
+def _join(names: list[str]) -> str:
+    listed = ", ".join(repr(name[:63]) for name in names[:_LISTED])
+    return listed if len(names) <= _LISTED else f"{listed} and {len(names) - _LISTED} more"
+
+
+async def list_losses(
+    connect: Callable[[], AbstractAsyncContextManager[Session]] | None, *, replaces: bool
+) -> list[str]:
+    """Return the warnings of a restore. `connect` is None if no server runs. A broken server delays no restore."""
+    found = None
+    if connect is not None:
+        try:
+            with trio.move_on_after(_ANSWER_S):
+                async with connect() as session:
+                    found = msgspec.json.decode(await session.ask(QUERY), type=Affected)
+        except* (SessionLost, QueryFailed, msgspec.MsgspecError) as errors:
+            log.info("restore_losses_not_listed", reason=describe_first(errors))
+    if found is None:
+        return [_UNKNOWN] if replaces else []
+    return describe_losses(found, replaces=replaces)
