@@ -140,6 +140,7 @@ IMAGES: Mapping[str, Callable[[], bytes]] = {
     "mariadb:10": mariadb_archive,
     "miniflux:latest": _build_miniflux,
     "ntfy:latest": _build_ntfy,
+    "postgres:15": lambda: postgres_images.make_archive(15),
     "postgres:18": lambda: postgres_images.make_archive(18),
     "python:3.11": _build_python,
     "redis:7": redis_archive,
