@@ -171,7 +171,7 @@ def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgres
             commit=source.commit or None,
             run_id=source.run_id or None,
             template=source.template or None,
-            rollback_to=source.rollback_to or None,
+            rollback_to=source.restores or None,
         ),
         changes=[_describe_change(each) for each in row.changes],
         warnings=list(row.warnings),

@@ -48,7 +48,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         pipeline: with `run_id`, the key of the pipeline whose run has submitted the deploy.
-        rollback_to: the number of the deploy that a rollback restores; 0 for the state before the last one.
+        restores: the number of the deploy that a rollback restores; 0 for the state before the last one.
     """
 
     kind: SourceKind = "files"
@@ -56,7 +56,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     pipeline: str = ""
     run_id: str = ""
     template: str = ""
-    rollback_to: int = 0
+    restores: int = 0
 
 
 class DeployAuthor(Struct, frozen=True, kw_only=True):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from functools import partial
 
 import structlog
@@ -67,10 +66,10 @@ class DeployDriver:
 
     async def _drive(self, stack: str) -> None:
         while True:
-            inputs, started_s = self._fsm.state.select(*_INPUTS), time.perf_counter()
+            inputs, started_s = self._fsm.state.select(*_INPUTS), trio.current_time()
             wait = await self.advance(stack)
             # Under constant changes, observing may use at most half of the time.
-            pause_s = BATCH_WINDOW_S if wait is None else max(BATCH_WINDOW_S, time.perf_counter() - started_s)
+            pause_s = BATCH_WINDOW_S if wait is None else max(BATCH_WINDOW_S, trio.current_time() - started_s)
             earliest_s = trio.current_time() + min(pause_s, RETRY_S)
             if wait is not None:
                 with trio.move_on_after(min(LONGEST_WAIT_S, max(0.0, wait.until_s - self._deps.now_s()))):

@@ -104,7 +104,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
 
 async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> Deployed:
     """Deploy the version of a retained deploy again, atomically and with the caller's permissions. Raises ApiError."""
-    state, stack, source = call.state, row.stack, DeploySource(kind="rollback", rollback_to=row.number)
+    state, stack, source = call.state, row.stack, DeploySource(kind="rollback", restores=row.number)
     call.identity.authorise_in(SEE_ENV, stack)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     _rely_on_mounted_data(call, row)

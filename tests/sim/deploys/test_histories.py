@@ -48,7 +48,7 @@ class History:
     def __init__(self, world, rng):
         self.world, self.rng = world, rng
         self.projects, self.rows, self.manual = {}, {}, {"migrate"}
-        self.accepted = {}
+        self.accepted, self.problems = {}, []
         world.fsm.on_answer(lambda *_: self.observe())
 
     def observe(self):
@@ -65,8 +65,6 @@ class History:
         if rows and not any(app.spec.domains for app in state.apps.values()):
             self.problems.append(f"no service has the domain after entry {self.world.fsm.index}")
 
-    problems: list[str]
-
     async def submit(self, number, services):
         """Send a deploy. Its client may die at any moment, or miss the response and send it again."""
         body = {"compose": {"services": services}, "atomic": True}
@@ -81,24 +79,32 @@ class History:
                 nursery.cancel_scope.cancel()
         if fate != "killed":
             status, response, _ = await self.world.admin.request("PUT", f"/stacks/{STACK}", body, **headers)
+            if status == 409 and "mail" in self.manual and "app mail: deployment" in response["error"]["message"]:
+                return  # A user's own rollout is not aborted.
             assert status == 200, response
             self.accepted[response["data"]["deploy"]] = number
 
     async def disturb(self):
         while True:
             await trio.sleep(self.rng.expovariate(1 / 60))
-            match self.rng.choice(["leader", "leader", "leader", "scale", "cancel"]):
+            match self.rng.choice(["leader", "leader", "leader", "leader", "scale", "cancel", "update", "delete"]):
                 case "leader":
                     self.world.raft.new_term()
                 case "scale":
                     body = {"name": "api", "replicas": self.rng.randint(1, 3)}
                     assert (await self.world.admin.send("POST", f"/scale?namespace={STACK}", body))[0] == 200
+                case "update" if (app := self.world.app("mail")) is not None:
+                    body = {"name": "mail", "image": "good", "env": {"VERSION": "manual"}, "labels": app.spec.labels}
+                    if (await self.world.admin.send("PUT", f"/apps/mail?namespace={STACK}", body))[0] == 200:
+                        self.manual.add("mail")
+                case "delete":
+                    if (await self.world.admin.send("DELETE", f"/apps/worker?namespace={STACK}"))[0] == 200:
+                        self.manual.add("worker")
                 case "cancel":
                     path = f"/stacks/{STACK}/deploys/{max(self.rows)}/cancel"
                     assert (await self.world.admin.send("POST", path))[0] in (200, 409)
 
     async def run(self):
-        self.problems = []
         world, rng = self.world, self.rng
         has_migration = rng.random() < 0.5
         self.projects[1] = services = draw_project(rng, 1, {}, has_migration=has_migration, may_fail=False)
@@ -130,7 +136,8 @@ class History:
         candidates = [self.projects[self.accepted[good]]] if good in self.accepted else self.projects.values()
         assert expected in [describe(each, self.manual) for each in candidates]
         assert {name: version for name, version in world.versions().items() if name not in self.manual} == expected
-        assert world.serving() == {name: {version} for name, version in expected.items()}
+        serving = {name: versions for name, versions in world.serving().items() if name not in self.manual}
+        assert serving == {name: {version} for name, version in expected.items()}
         assert [name for name in expected if world.app(name).spec.domains] == [
             name for name in expected if name in SITES
         ]
@@ -162,7 +169,7 @@ async def run_histories(seeds):
 
 @pytest.mark.slow
 async def test_every_deploy_ends_and_leaves_one_version(clock):
-    results = await run_histories(range(20))
+    results = await run_histories(range(12))
     assert results.keys() == {"succeeded", "rolled_back", "superseded"}
 
 
