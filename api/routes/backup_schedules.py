@@ -18,6 +18,7 @@ from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
+from api.routes.earlier_backups import warn_of_earlier_backups
 from api.routes.volume_data import MEDIA_TYPES, choose_data_node
 from api.views.backup import (
     BackupScheduleDetail,
@@ -52,11 +53,10 @@ from consensus.queries.dumps import map_apps
 from consensus.queries.namespaces import map_namespaces
 from consensus.rights.access import Access
 from consensus.store.names import find_or_make_key
-from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.names import explain_doubt, list_candidates, parse_name
 from runtime.volumes.gateway import (
     STORED,
 )
-from runtime.volumes.results import StoredBackup
 
 
 class StoredItem(Struct, frozen=True):
@@ -64,10 +64,12 @@ class StoredItem(Struct, frozen=True):
 
     Attributes:
         name: the value for `backup` in ``POST /volumes/{volume_name}/restore``.
+        warning: for the newest backup, why it may not be the wanted one; otherwise null.
     """
 
     name: str
     bytes: int
+    warning: str | None = None
 
 
 class StartedAnswer(Struct, frozen=True):
@@ -176,6 +178,7 @@ async def create(call: Call) -> Response:
     await call.propose(CreateBackupSchedule(_complete_dump(call, spec, None, approve=True)))
     row = call.state.volumes.get(spec.volume)
     warnings = [] if row is None else warn_of_retention(spec, row.namespace)
+    warnings += await _check_target(call, spec)
     return Response(
         Message(name=short(body.name), message="Backup schedule created successfully", warnings=warnings), status=201
     )
@@ -194,7 +197,25 @@ async def update(call: Call) -> Response:
         spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
     warnings = warn_of_retention(spec, namespace)
+    if _name_place(spec) != _name_place(known.spec):
+        warnings += await _check_target(call, call.deps.replica.state.backup_schedules.get(known.name, known).spec)
     return Response(Message(name=short(known.name), message="Backup schedule updated successfully", warnings=warnings))
+
+
+def _name_place(spec: BackupSpec) -> tuple[str | None, ...]:
+    """Return what decides which stored backups a schedule finds."""
+    target = spec.target
+    place = (target.endpoint, target.bucket, target.prefix) if isinstance(target, S3Target) else (target.path,)
+    return short(spec.volume), *place
+
+
+async def _check_target(call: Call, spec: BackupSpec) -> list[str]:
+    """Return the warnings about the target of a schedule that was just written. The cluster has chosen its key."""
+    state = call.deps.replica.state
+    volume = state.volumes.get(spec.volume)
+    found = [] if volume is None else state.list_backup_schedules(volume.name)
+    warnings = [await warn_of_earlier_backups(call, each) for each in found if short(each.name) == short(spec.name)]
+    return list(filter(None, warnings))
 
 
 async def delete(call: Call) -> Response:
@@ -227,7 +248,11 @@ async def list_backups(call: Call) -> Response:
     schedule = _schedule(call)
     node_id = choose_data_node(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))
     backups = await call.deps.nodes.call(node_id, STORED, schedule.name)
-    return await call.paginate(backups, _stored_item)
+    newest = parse_name(backups[0].name) if backups else None
+    doubt = "" if newest is None else explain_doubt(list_candidates(backups, newest.dump))
+    return await call.paginate(
+        backups, lambda each: StoredItem(each.name, each.size_bytes, doubt if doubt and each is backups[0] else None)
+    )
 
 
 async def download(call: Call) -> Stream:
@@ -241,10 +266,6 @@ async def download(call: Call) -> Stream:
     pieces = call.deps.volumes.read_stored(node_id, spec.name, name.text)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[name.compression])
-
-
-def _stored_item(backup: StoredBackup) -> StoredItem:
-    return StoredItem(backup.name, backup.size_bytes)
 
 
 _SCHEDULE = Subject("backup_schedules", "name")

@@ -11,7 +11,7 @@ from consensus.model.volume import Volume
 from consensus.queries.dumps import map_apps
 from consensus.queries.recovery import mention_archive
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
-from runtime.volumes.backups.names import list_candidates, parse_name
+from runtime.volumes.backups.names import explain_doubt, list_candidates, parse_name
 from runtime.volumes.gateway import RESTORE_DUMP, STORED
 from runtime.volumes.results import LoadedDump
 
@@ -39,12 +39,8 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
             f"name the backup to restore: the newest, {last.stored}, is in the directory of node {last.node_id}."
             f" The newest one that node {node_id} can read is {candidates[0].name}"
         )
-    if len(candidates) > 1:
-        newest, earlier = (f"{each.name} ({each.size_bytes} bytes)" for each in candidates)
-        raise Conflict(
-            f"name the backup to restore: the newest, {newest}, may be of an empty database. It is smaller than the"
-            f" last one from before the volume's data was replaced, {earlier}"
-        )
+    if doubt := explain_doubt(candidates):
+        raise Conflict(f"name the backup to restore: {doubt}")
     return candidates[0].name
 
 

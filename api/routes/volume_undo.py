@@ -11,6 +11,7 @@ from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.archive_reach import describe_archive_reach
+from api.routes.earlier_backups import warn_of_earlier_backups
 from api.routes.stored_dumps import choose_backup, is_dump
 from api.routes.volume_data import choose_data_node, find_local, find_schedule, find_snapshot
 from consensus.commands import UndoVolume
@@ -130,6 +131,10 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
     if (name := parse_name(backup)) is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
     reach = await describe_archive_reach(call, volume, spec, backup, node_id)
+    if not call.query.text("backup"):
+        # Sizes do not always tell an empty volume: a new database is as large as one with a few rows.
+        others = await warn_of_earlier_backups(call, find_schedule(call, schedule), unless_like=name)
+        reach = f"{reach} Note that {others}.".lstrip() if others else reach
     if not is_dump(spec, backup):
         return _Source(backup, "The backup", name.began_s, reach=reach)
     lack = ""

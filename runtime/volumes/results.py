@@ -47,11 +47,20 @@ class LoadedDump(VolumeContents, frozen=True, omit_defaults=True):
     remark: str = ""
 
 
-class StoredBackup(Struct, frozen=True):
-    """An archive or a dump that a backup schedule made and that is still in its store."""
+class StoredBackup(Struct, frozen=True, omit_defaults=True):
+    """An archive or a dump that a backup schedule made and that is still in its store.
+
+    `earlier_bytes`: for an incremental backup, the size of the earlier data of its chain. Older versions leave it out.
+    """
 
     name: str
     size_bytes: int
+    earlier_bytes: int = 0
+
+    @property
+    def total_bytes(self) -> int:
+        """How much a restore reads."""
+        return self.size_bytes + self.earlier_bytes
 
 
 class VolumeError(Exception):

@@ -9,6 +9,7 @@ import pytest
 
 from consensus import commands
 from consensus.model.backup import S3Target
+from runtime.volumes.backups.names import owner_mark
 from runtime.volumes.results import BackupStoreFailed
 
 S3 = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "very secret"}
@@ -125,3 +126,40 @@ async def test_stored_backups_are_listed_and_restored(admin: Any, volume: None, 
     world.volumes.fault = BackupStoreFailed("bucket 'b' does not answer")
     status, error = await admin.send("GET", "/backup-schedules/nightly/backups")
     assert (status, error["message"]) == (503, "bucket 'b' does not answer")
+
+
+async def test_a_target_with_backups_of_another_cluster(admin: Any, volume: None, world: Any) -> None:
+    lost = "v-20260101T030000Z-9.aaaaaa.aaaaaaaaaa.tar.zst"
+    world.volumes.backups["nightly"] = stored = {lost: b"many files"}
+    hint = f"`hivemind volume backup-schedule restore nightly {lost} -n default` restores the one from 2026-01-01 03:00"
+    body = {**BODY, "keep": {"count": 3}}
+    (warning,) = (await admin.send("POST", "/backup-schedules", body))[1]["warnings"]
+    assert hint in warning
+    assert "warnings" not in (await admin.send("PUT", "/backup-schedules/nightly", {**body, "suspended": True}))[1]
+    moved = {**body, "target": S3}
+    assert (await admin.send("PUT", "/backup-schedules/nightly", moved))[1]["warnings"] == [warning]
+
+    state = world.fsm.state
+    own = f"v-20260102T030000Z-1.{owner_mark(state.cluster.id, state.backup_schedules['nightly'])}.bbbbbbbbbb.tar.zst"
+    stored[own] = b"none"
+    for method, path, request in (
+        ("POST", "/volumes/v/restore", {"schedule": "nightly"}),
+        ("GET", "/volumes/v/replacement?schedule=nightly", None),
+    ):
+        status, error = await admin.send(method, path, request)
+        assert (status, "may be of an empty volume" in error["message"], lost in error["message"]) == (409, True, True)
+    first, second = (await admin.get("/backup-schedules/nightly/backups"))["backups"]
+    assert (lost in first["warning"], second["warning"]) == (True, None)
+    assert (await admin.send("POST", "/volumes/v/restore", {"schedule": "nightly", "backup": own}))[0] == 200
+
+    stored[own] = b"as large as a new database"
+    preview = await admin.get("/volumes/v/replacement?schedule=nightly")
+    assert preview["source"] == own
+    assert hint in preview["message"]
+
+
+async def test_a_schedule_is_created_although_its_target_cannot_be_listed(admin: Any, volume: None, world: Any) -> None:
+    world.volumes.fault = BackupStoreFailed("access denied")
+    status, answer = await admin.send("POST", "/backup-schedules", {**BODY, "keep": {"count": 3}})
+    assert status == 201
+    assert answer["warnings"] == ["the target of schedule nightly was not checked for earlier backups: access denied"]

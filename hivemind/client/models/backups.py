@@ -90,7 +90,9 @@ class StoredBackup(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: the value for `backup` in ``POST /volumes/{volume_name}/restore``.
+        warning: for the newest backup, why it may not be the wanted one; otherwise null.
     """
 
     name: str
     bytes: int
+    warning: str | None = None

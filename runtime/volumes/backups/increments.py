@@ -9,7 +9,6 @@ from __future__ import annotations
 import secrets
 import tempfile
 import time
-from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
@@ -132,12 +131,8 @@ class Increments:
             yield increment
 
     async def measure_data(self) -> Mapping[str, int]:
-        """Return how many bytes of data each backup has added, by its name."""
-        sizes = Counter[str]()
-        for text, size_bytes in (await _list_sizes(self._data)).items():
-            if (name := parse_data_name(text)) is not None:
-                sizes[name.text] += size_bytes
-        return sizes
+        """Return the sizes of the objects in the folder `data`, by their names."""
+        return await _list_sizes(self._data)
 
     async def remove_unused(self, kept: Iterable[BackupName], newest: BackupName) -> None:
         """Delete the data that none of the backups `kept` can need."""

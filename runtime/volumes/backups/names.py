@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import math
 import re
-from collections.abc import Iterable
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import accumulate
 
@@ -145,18 +146,51 @@ def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
     return sorted(backups, key=lambda name: ranks[name.text], reverse=True)
 
 
+def measure_backups(
+    names: Iterable[BackupName], sizes: Mapping[str, int], data: Mapping[str, int]
+) -> list[StoredBackup]:
+    """Return the backups with their sizes. `sizes` are those of the objects beside them, and `data` those in `data`."""
+    chains: dict[tuple[str, str, str, int], Counter[int]] = defaultdict(Counter)
+    for text, size_bytes in data.items():
+        if (source := parse_data_name(text)) is not None:
+            chains[source.chain][source.number] += size_bytes
+    return [
+        StoredBackup(
+            name.text,
+            sizes[name.text] + chains[name.chain][name.number],
+            sum(size_bytes for number, size_bytes in chains[name.chain].items() if number < name.number),
+        )
+        for name in names
+    ]
+
+
 def list_candidates(stored: Iterable[StoredBackup], dump: str) -> list[StoredBackup]:
     """Return the backup of the kind `dump` that is restored by default: none, one, or two if a person must choose.
 
-    `stored` has the default first. A schedule goes on after its machine was lost, so its newest dump may be one of the
-    new, empty database. That is likely if it is smaller than the last dump of the data before.
+    `stored` has the default first. A schedule goes on after its machine was lost, so its newest backup may be one of
+    the new, empty volume. That is likely if it is smaller than the last backup of any data before: a recovery may take
+    several attempts, each with an empty volume.
     """
-    named = [(name, each) for each in stored if (name := parse_name(each.name)) is not None and name.dump == dump]
-    if not named:
+    lasts: dict[str, StoredBackup] = {}
+    for each in stored:
+        if (name := parse_name(each.name)) is not None and name.dump == dump:
+            lasts.setdefault(name.line, each)
+    if not lasts:
         return []
-    first, newest = named[0]
-    earlier = next((each for name, each in named if name.line != first.line), None)
-    return [newest, earlier] if dump and earlier is not None and earlier.size_bytes > newest.size_bytes else [newest]
+    newest, largest = next(iter(lasts.values())), max(lasts.values(), key=lambda each: each.total_bytes)
+    return [newest] if largest is newest else [newest, largest]
+
+
+def explain_doubt(candidates: Sequence[StoredBackup]) -> str:
+    """Return why a person must choose among the result of `list_candidates`; "" if nobody has to."""
+    if len(candidates) < 2:
+        return ""
+    newest, earlier = (f"{each.name} ({each.total_bytes} bytes)" for each in candidates)
+    name = parse_name(candidates[0].name)
+    return (
+        f"the newest, {newest}, may be of an empty {'database' if name and name.dump else 'volume'}. It is smaller than"
+        f" the last one from before the volume's data was replaced, {earlier}"
+    )
 
 
 def expired(newest_first: list[BackupName], keep: Retention, now_s: float) -> list[BackupName]:

@@ -24,7 +24,15 @@ from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_format import check_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.increments import DATA_FOLDER, Increments
-from runtime.volumes.backups.names import BackupName, backup_name, backups_of, expired, owner_mark, parse_name
+from runtime.volumes.backups.names import (
+    BackupName,
+    backup_name,
+    backups_of,
+    expired,
+    measure_backups,
+    owner_mark,
+    parse_name,
+)
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import BackupStore, StoreError
@@ -266,12 +274,12 @@ class VolumeBackups:
         try:
             sizes = {stored.name: stored.size_bytes for stored in await self.open_store(spec).stored()}
             names = backups_of(spec.volume, sizes)
-            added = await self._open_increments(spec).measure_data() if any(name.base for name in names) else {}
+            data = await self._open_increments(spec).measure_data() if any(name.base for name in names) else {}
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
         own = next((name for name in names if owner and name.owner == owner), None)
         names.sort(key=lambda name: name is not own)
-        return [StoredBackup(name.text, sizes[name.text] + added.get(name.text, 0)) for name in names]
+        return measure_backups(names, sizes, data)
 
     async def restore(self, schedule: str, name: str, volume: str) -> ArrivedData:
         """Replace the contents of `volume` on this node with backup `name`, or change nothing if that fails."""

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import time
+from unittest.mock import AsyncMock
 
+from runtime.volumes.backups.s3_store import S3Store
 from tests.support.cli import command_line
 
 
-def test_a_redirected_backup_schedule_is_listed_and_stops_with_an_alert(simulate):
+def test_a_redirected_backup_schedule_is_listed_and_stops_with_an_alert(simulate, monkeypatch):
+    # The node lists the target of a new schedule.
+    monkeypatch.setattr(S3Store, "stored", AsyncMock(return_value=[]))
     cluster = simulate(nodes=1)
     run, password = command_line(cluster, 1), "plough nectar violin"
     target = {"type": "s3", "bucket": "company", "access_key_id": "id", "secret_access_key": "key"}

@@ -18,6 +18,7 @@ from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -270,6 +271,8 @@ def download(session: Session, name: str, file: Path, backup: str | None, node: 
         rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
         if not rows:
             raise click.ClickException(f"schedule {name!r} has no backup")
+        if doubt := rows[0].get("warning"):
+            warn(f"{doubt}; --backup chooses another one")
     chosen: str = rows[0]["name"] if backup is None else backup
     parsed = parse_name(chosen)
     check = check_dump if parsed is not None and parsed.dump else None

@@ -336,6 +336,31 @@ def test_the_dump_of_an_emptied_database_is_not_restored_unasked() -> None:
     assert (list_candidates([empty, files], ""), list_candidates([empty, files], "mysql")) == ([files], [])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["dump", "archive", "incremental"])
+@pytest.mark.parametrize("attempts", [1, 2])
+async def test_no_kind_of_backup_of_an_empty_volume_is_chosen_over_the_lost_data(
+    node: Node, kind: str, attempts: int
+) -> None:
+    """The last incremental backup of the lost data adds less than the first of the empty volume."""
+    node.schedule(**({} if kind == "dump" else {"dump": None, "incremental": kind == "incremental"}))
+
+    async def back_up(data: bytes) -> str:
+        for path in (node.rows, await node.host.mount("v") / "file"):
+            path.write_bytes(data)
+        return [await node.make() for _ in range(2)][-1]
+
+    async def list_names() -> list[str]:
+        return [each.name for each in list_candidates(await node.backups.stored("s"), "custom" * (kind == "dump"))]
+
+    lost = await back_up(ROWS)
+    assert await list_names() == [lost]
+    for attempt in range(1, attempts + 1):
+        await node.host.provider.renew("v", await node.host.provider.existing("v"), None)
+        empty = await back_up(ROWS[: attempt * 5000])
+    assert await list_names() == [empty, lost]
+
+
 @pytest.mark.parametrize(
     ("command", "found"),
     [

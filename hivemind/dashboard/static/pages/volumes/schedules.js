@@ -57,8 +57,10 @@ function RowActions({ schedule }) {
   const [shown, setShown] = useState(/** @type {any} */ (null));
   const isDump = backup ? backup.includes(".dump.") : schedule.contents !== "files";
   const save = async () => {
-    const chosen = backup || (await get(`${path}/backups${query}`)).backups[0]?.name;
+    const newest = backup ? null : (await get(`${path}/backups${query}`)).backups[0];
+    const chosen = backup || newest?.name;
     if (!chosen) throw new Error("There is no backup yet.");
+    if (newest?.warning) throw new Error(`Choose the backup to download: ${newest.warning}.`);
     await download(`${path}/backups/${part(chosen)}${query}`, chosen.replace(/\.sealed$/, "").replace(/\.from\d+\.index\./, ".tar."));
   };
   const suspend = async () => {

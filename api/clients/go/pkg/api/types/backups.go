@@ -138,4 +138,6 @@ type StoredBackup struct {
 	// Name: the value for backup in POST /volumes/{volume_name}/restore.
 	Name  string `json:"name"`
 	Bytes int64  `json:"bytes"`
+	// Warning: for the newest backup, why it may not be the wanted one; otherwise null.
+	Warning string `json:"warning"`
 }

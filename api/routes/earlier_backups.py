@@ -1,0 +1,53 @@
+"""Tells users that a schedule's target has backups which the schedule did not make, as after the loss of a cluster."""
+
+from __future__ import annotations
+
+import trio
+
+from api.dispatch.call import Call
+from api.http.errors import ApiError
+from api.routes.volume_data import choose_data_node
+from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import BackupSchedule
+from consensus.model.namespace import short
+from runtime.volumes.backups.names import BackupName, list_candidates, owner_mark, parse_name
+from runtime.volumes.gateway import STORED
+from runtime.volumes.results import VolumeError
+
+LISTING_S = 5.0
+
+
+async def warn_of_earlier_backups(
+    call: Call, schedule: BackupSchedule, *, unless_like: BackupName | None = None
+) -> str:
+    """Return a warning with the command that restores the last of such backups; "" if there are none.
+
+    With `unless_like`, only backups of other data than that backup's count.
+    """
+    state, spec = call.deps.replica.state, schedule.spec
+    volume, stored, failure = state.volumes[spec.volume], None, f"no response within {LISTING_S:g} s"
+    with trio.move_on_after(LISTING_S):
+        try:
+            stored = await call.deps.nodes.call(choose_data_node(call, volume, None), STORED, spec.name)
+        except (ApiError, VolumeError) as error:
+            failure = str(error)
+    if stored is None:
+        return f"the target of schedule {short(spec.name)} was not checked for earlier backups: {failure}"
+    own = "" if state.cluster is None else owner_mark(state.cluster.id, schedule)
+    names = {
+        each.name: name
+        for each in stored
+        if (name := parse_name(each.name)) is not None
+        and name.owner != own
+        and (unless_like is None or name.line != unless_like.line)
+    }
+    others = [each for each in stored if each.name in names]
+    if not others:
+        return ""
+    last = names[(list_candidates(others, "" if spec.dump is None else spec.dump.kind) or others[:1])[-1].name]
+    return (
+        f"the target has {'a backup' if len(others) == 1 else f'{len(others)} backups'} of volume {short(volume.name)}"
+        " from another cluster or an earlier schedule;"
+        f" `hivemind volume backup-schedule restore {short(spec.name)} {last.text} -n {volume.namespace}` restores the"
+        f" one from {format_utc(last.began_s)[:16].replace('T', ' ')} UTC"
+    )
