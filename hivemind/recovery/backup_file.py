@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from consensus.encoding.timestamp import format_utc
 from consensus.raft import StorageDamaged, StorageError
 from consensus.raft.snapshot import Snapshot, read_snapshot
 from consensus.replica import snapshot
@@ -19,6 +20,7 @@ def describe(file: Path) -> dict[str, Any]:
     state = image.state
     return {
         "cluster": "" if state.cluster is None else state.cluster.id,
+        "date": format_utc(find_date_s(image)),
         "index": backup.header.index,
         "term": backup.header.term,
         "voters": ", ".join(backup.header.voters),
@@ -29,6 +31,13 @@ def describe(file: Path) -> dict[str, Any]:
         "volumes": len(state.volumes),
         "users": len(state.users),
     }
+
+
+def find_date_s(image: snapshot.Image) -> float:
+    """Return the Unix time of the last change in a backup. The file has no other time, and copies lose their mtime."""
+    cluster = image.state.cluster
+    founded_s = 0.0 if cluster is None else cluster.created_at_s
+    return max((session.last_used_s for session in image.sessions), default=founded_s)
 
 
 def read(file: Path) -> tuple[Snapshot, snapshot.Image]:

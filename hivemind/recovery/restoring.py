@@ -26,6 +26,7 @@ class Restoration(Struct, frozen=True, kw_only=True):
     """The new cluster.
 
     Attributes:
+        date_s: the Unix time of the last change in the backup.
         admin_password: set where a new one was generated.
         network: its address ranges and encryption, which are those of the backup.
         unreadable: the values that it cannot decrypt.
@@ -36,6 +37,7 @@ class Restoration(Struct, frozen=True, kw_only=True):
     previous_cluster: str
     node_id: str
     index: int
+    date_s: float
     apps: int
     users: int
     admin_password: str | None
@@ -70,7 +72,7 @@ def restore(
     founding = run_interruptible(_found, node_id, member_keys)
     cluster = founding.command.cluster
     admin = founding.command.admin if reset_admin else None
-    state = image.state
+    state, date_s = image.state, backup_file.find_date_s(image)
     image = restore_image(image, cluster, admin=admin, time_s=time.time())
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if isinstance(first_steps.load(data_dir), StartFromBackup):
@@ -86,6 +88,7 @@ def restore(
         previous_cluster=before.id,
         node_id=node_id,
         index=backup.header.index,
+        date_s=date_s,
         apps=len(image.state.apps),
         users=len(image.state.users),
         admin_password=founding.admin_password if reset_admin else None,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -97,6 +98,8 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
     the new one publishes ports. The command lists what the new cluster lacks, such as images and the data of volumes.
     """
     require_linux()
+    from consensus.encoding.timestamp import format_utc
+    from consensus.model.quantity import duration_text
     from hivemind.config import generated_name
     from hivemind.recovery import backup_file, restoring
     from hivemind.settings import NODE_ID
@@ -110,6 +113,8 @@ def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None,
     except (*backup_file.PROBLEMS, IdentityBroken, IdentityMissing) as error:
         _fail(error)
     click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
+    date, age = format_utc(done.date_s)[:16].replace("T", " "), duration_text(max(1.0, time.time() - done.date_s))
+    click.echo(f"The backup is from {date} UTC, {age} ago. Later changes are lost, also those of passwords.")
     ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
     click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
     if key_from is None:
@@ -150,7 +155,10 @@ def recover(data_dir: Path, yes: bool) -> None:
 @click.argument("path", metavar="FILE|DATA_DIR", type=click.Path(exists=True, path_type=Path))
 @_OUTPUT
 def inspect(path: Path, output: str) -> None:
-    """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents."""
+    """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents.
+
+    The date of a backup is that of the last change in it.
+    """
     from hivemind.recovery import backup_file
 
     with report_problems():
