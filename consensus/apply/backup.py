@@ -89,6 +89,7 @@ def _forget(draft: Draft, name: str) -> None:
     draft.delete(BackupSchedule, name)
     alert.resolve_kind(draft, AlertKind.BACKUP_FAILED, name)
     alert.resolve_kind(draft, AlertKind.BACKUP_UNREADABLE, name)
+    alert.resolve_kind(draft, AlertKind.TARGET_SHARED, name)
 
 
 def explain_absence(state: State, schedule: BackupSchedule) -> str:

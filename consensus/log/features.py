@@ -680,6 +680,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.UNRESOLVED_SECRET: 6,
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.OUT_OF_MEMORY: 6,
+    AlertKind.TARGET_SHARED: 6,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

@@ -67,6 +67,7 @@ class AlertKind(enum.StrEnum):
     UNRESOLVED_SECRET = "unresolved-secret"
     DAEMON_RESTARTING = "daemon-restarting"
     OUT_OF_MEMORY = "out-of-memory"
+    TARGET_SHARED = "target-shared"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

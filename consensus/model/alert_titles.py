@@ -53,6 +53,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
     AlertKind.DAEMON_RESTARTING: "Daemon of {subject} keeps restarting",
     AlertKind.OUT_OF_MEMORY: "Node {subject} ran out of memory",
+    AlertKind.TARGET_SHARED: "Another cluster writes to the backups of {resource}",
 }
 """`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
 _WITHOUT_KIND = "Notice"

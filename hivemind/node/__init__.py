@@ -12,6 +12,7 @@ daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
 crashes.py            the record of the daemon's crashes, and the alert about a loop of them
 memory_watch.py       alerts about processes that were killed for lack of memory
+target_watch.py       alerts about backup targets that another cluster writes to
 volume_watch.py       alerts about volumes that are full
 fence_parts.py        the fences around replicas whose volumes fail over by themselves
 mirror_watch.py       alerts about copies of volumes that are late

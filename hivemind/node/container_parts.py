@@ -16,6 +16,7 @@ from hivemind.node.key_parts import KeyParts
 from hivemind.node.mirror_watch import MirrorWatch
 from hivemind.node.network_parts import NetworkParts
 from hivemind.node.proxy_parts import ProxyParts
+from hivemind.node.target_watch import TargetWatch
 from hivemind.node.volume_watch import VolumeWatch
 from membership import Membership
 from runtime.agent import Agent
@@ -175,6 +176,7 @@ class ContainerParts:
         self.backup_runner = BackupRunner(
             node_id, fsm, core.proposer, backups, caught_up, slots=slots, crashes=core.crashes.count
         )
+        self._target_watch = TargetWatch(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         self.mirrors: NodeMirrors = NodeMirrors(
             fsm=fsm,
@@ -222,6 +224,7 @@ class ContainerParts:
             Part("pool-moves", self.pool_moves.run),
             Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
+            Part("backup-targets", self._target_watch.run),
             Part("volume-copies", self.mirrors.run),
             Part("databases", self.databases.run),
             Part("copy-watch", self.copy_watch.run),

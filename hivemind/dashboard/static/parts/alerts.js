@@ -32,6 +32,7 @@ export const REMEDIES = {
   "copy-missing": ["Start the node that had the copy, or add a node that can have a storage pool.", "volumes"],
   "restore-failed": ["The volume may have only a part of a dump. Restore the dump again, or undo the restore.", "volumes"],
   "backup-unreadable": ["Repair the target, back the volume up now, and verify the new backup.", "volumes"],
+  "target-shared": ["Shut down the cluster that is not in use, or give one of the two schedules another prefix or directory.", "volumes"],
   "disk-reverted": ["Check the node's volumes, and restore kept copies or backups that have newer data. Then acknowledge the alert.", "volumes"],
   "clock-wrong": ["Set the machine's clock, and turn on a time service there.", "nodes"],
   "daemon-restarting": ["Read the daemon's log on the machine: journalctl -u hivemind. The alert ends when the daemon has run for five minutes.", "nodes"],
