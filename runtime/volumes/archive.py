@@ -109,8 +109,10 @@ def _inode(root: Path) -> tuple[int, int] | None:
     return status.st_dev, status.st_ino
 
 
-def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
-    """Unpack an archive into the empty directory `root`.
+def read_archive(
+    root: Path, read: IO[bytes], admit: Callable[[tarfile.TarInfo], bool] = lambda _: True
+) -> VolumeContents:
+    """Unpack an archive into the empty directory `root`. `admit` may change a member, or return False to skip it.
 
     Raises:
         ArchiveError: the archive is damaged, truncated or not a tar, or one of its names leads out of `root`.
@@ -118,19 +120,24 @@ def read_archive(root: Path, read: IO[bytes]) -> VolumeContents:
     """
     source = Peekable(read)
     if any(source.peek(len(mark)).startswith(mark) for mark in DUMP_MARKS.values()):
-        raise ArchiveError("this is a dump, not an archive of files: `volume backup-schedule restore` loads dumps")
+        raise ArchiveError(
+            "this is a dump, not an archive of files: `volume backup-schedule restore` loads dumps, and"
+            " `backup export` extracts them"
+        )
     with translate_archive_errors():
         ahead = Peekable(open_decompressor(source))
         if ahead.peek(len(INDEX_MARK)) == INDEX_MARK:
             raise ArchiveError(
-                "this is only the index of an incremental backup: `volume backup-schedule restore` also reads its data"
+                "this is only the index of an incremental backup: `volume backup-schedule restore` also reads its data,"
+                " and so does `backup export`"
             )
         plain = cast(IO[bytes], ahead)
         with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
             # As the filter "fully_trusted", which Debian 12's Python does not have.
             tar.extraction_filter = lambda member, _: member
             of_folders: dict[str, tarfile.TarInfo] = {}
-            tar.extractall(root, members=_checked(tar, str(root), of_folders), numeric_owner=True)
+            members = _checked(filter(admit, _read_members(tar)), str(root), of_folders)
+            tar.extractall(root, members=members, numeric_owner=True)
             # tarfile does not read to the very end, where the checksum is.
             rest = cast(IO[bytes], tar.fileobj)
             while padding := rest.read(PIECE_BYTES):
@@ -149,13 +156,18 @@ def check_archive(read: IO[bytes]) -> str:
     """
     comment = ""
     with translate_archive_errors():
-        plain = open_decompressor(Peekable(read))
-        with tarfile.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
-            for member in _read_members(tar):
-                comment = member.pax_headers.get("comment", "")
-        while plain.read(PIECE_BYTES):
-            pass
+        for _, member in walk_archive(open_decompressor(Peekable(read))):
+            comment = member.pax_headers.get("comment", "")
     return comment.removeprefix(WARNING) if comment.startswith(WARNING) else ""
+
+
+def walk_archive(plain: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
+    """Yield the members of a decompressed archive, and then read to its checksum. Use `translate_archive_errors`."""
+    with tarfile.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
+        for member in _read_members(tar):
+            yield tar, member
+    while plain.read(PIECE_BYTES):
+        pass
 
 
 def _read_members(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
@@ -188,7 +200,9 @@ def _finish(path: str, member: tarfile.TarInfo) -> None:
         os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 
 
-def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, tarfile.TarInfo]) -> Iterator[tarfile.TarInfo]:
+def _checked(
+    members: Iterator[tarfile.TarInfo], root: str, of_folders: dict[str, tarfile.TarInfo]
+) -> Iterator[tarfile.TarInfo]:
     """Check that no member is written outside `root`, directly or through a link. Modes are not changed.
 
     After the caller has extracted a file, this finishes it. Directories go to `of_folders` for that.
@@ -206,13 +220,16 @@ def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, tarfile.TarI
             return True
         return os.path.commonpath([os.path.realpath(place), top]) == top
 
-    for member in _read_members(tar):
+    for member in members:
         name = member.name.lstrip("/")
         path, first = os.path.join(top, name), os.path.join(top, member.linkname)
         # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
         is_second_name = member.islnk() and is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
         if not is_inside(name) or (member.islnk() and not is_second_name and not is_inside(member.linkname)):
             raise ArchiveError(f"{member.name!r} leads out of the volume")
+        # tarfile would write into a device or a pipe, and set the modes of directories through a changed link.
+        if not member.isdir() and _is_special(path):
+            raise ArchiveError(f"{member.name!r} would replace a link or a special file of the same archive")
         if is_second_name:
             os.link(first, path, follow_symlinks=False)
             continue
@@ -225,6 +242,14 @@ def _checked(tar: tarfile.TarFile, root: str, of_folders: dict[str, tarfile.TarI
             # Nothing replaces a directory by a link from now on.
             folders.add(name)
             of_folders[path] = member
+
+
+def _is_special(path: str) -> bool:
+    try:
+        mode = os.lstat(path).st_mode
+    except FileNotFoundError:
+        return False
+    return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
 
 
 def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:

@@ -42,6 +42,8 @@ the same tick of the clock, or through a memory map until the kernel has written
 _DIGEST_BYTES = 16
 _LENGTH_BYTES = 4
 _MOST_RECORD_BYTES = 64 << 20
+_MOST_SOURCES = 256
+"""A block names its source by one byte."""
 
 
 class _Sources(Struct, frozen=True, array_like=True, tag=0):
@@ -100,6 +102,8 @@ class Index:
         first = next(self.records, None)
         if not isinstance(first, _Sources):
             raise ArchiveError("the index names no data")
+        if len(first.names) > _MOST_SOURCES:
+            raise ArchiveError("the index is damaged: it names too much data")
         self.sources = first.names
 
     @staticmethod

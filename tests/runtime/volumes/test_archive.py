@@ -216,6 +216,13 @@ def evil(*members: tuple[str, bytes, str]) -> bytes:
         [("link", tarfile.SYMTYPE, "{out}"), ("link/outside", tarfile.REGTYPE, "")],
         [("link", tarfile.SYMTYPE, ".."), ("link/outside", tarfile.REGTYPE, "")],
         [("hard", tarfile.LNKTYPE, "../secret")],
+        [("pipe", tarfile.FIFOTYPE, ""), ("pipe", tarfile.REGTYPE, "")],
+        [
+            ("a", tarfile.DIRTYPE, ""),
+            ("b", tarfile.SYMTYPE, "a"),
+            ("b", tarfile.DIRTYPE, ""),
+            ("b", tarfile.SYMTYPE, "{out}"),
+        ],
         [("hard", tarfile.LNKTYPE, "{out}/secret")],
     ],
 )
