@@ -23,6 +23,7 @@ volume_files.py      single files of a volume
 databases.py         databases: their protection, restores to a point in time, and major upgrades
 survival.py          what stops if a machine dies
 volume_undo.py       what replacing a volume's data would lose, and the way back
+earlier_backups.py   warns of the backups of other clusters in a schedule's target
 stored_dumps.py      loads a schedule's dumps in an app
 archive_reach.py     says when a WAL archive has later commits than a restored backup
 kept_copies.py       copies of volumes' data that are not in use

@@ -8,7 +8,6 @@ because the memory that they protect does.
 from __future__ import annotations
 
 import json
-import signal
 import subprocess
 import sys
 import threading
@@ -65,7 +64,7 @@ def _run_child(passphrase: bytes, salt: bytes, operations: int, memory_bytes: in
         )
     except OSError as error:
         raise DerivationFailed(f"{failure}: {error}") from error
-    if done.returncode == -signal.SIGKILL:
+    if done.returncode < 0:
         raise DerivationFailed(f"{failure}: its process was killed")
     if done.returncode != 0:
         reason = done.stderr.strip().rpartition("\n")[2] or f"status {done.returncode}"

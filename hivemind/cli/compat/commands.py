@@ -264,8 +264,11 @@ ANSWERS = {
     "domain rm|remove|delete ...": "`hivemind app update APP --domain DOMAIN` sets the domains that an app keeps",
     "plan ...": "`hivemind app plan -f FILE`",
     "log ...": "`hivemind logs {app}`",
-    "backup|restore|snapshot ...": "`hivemind volume backup` is for data, and `hivemind admin backup` for the cluster's"
-    " state",
+    **dict.fromkeys(
+        ("restore|snapshot ...", "backup create|run|ls|list|restore ..."),
+        "`hivemind volume backup` is for data, `hivemind admin backup` for the cluster's state, and"
+        " `hivemind backup export` reads stored backups",
+    ),
     "ssh ...": "log in to a node's machine with your own ssh, at the address in `hivemind node ls`;"
     " `hivemind exec -it APP sh` starts a shell in a container",
     "bash|connect|console|sh|shell ...": "`hivemind exec -it {app} sh` starts a shell in a container",

@@ -146,7 +146,9 @@ class Reader:
 
     def _run_python(self, block: Block) -> None:
         program = self._here(block.text).replace('"…"', repr(self._cluster.admin_password))
-        done = subprocess.run([sys.executable, "-c", program], env=self._environment, capture_output=True, text=True)
+        done = subprocess.run(
+            [sys.executable, "-c", program], cwd=self._folder, env=self._environment, capture_output=True, text=True
+        )
         assert done.returncode == 0, f"{block.page}:{block.line}: {done.stderr}"
 
     def _compare(self, where: str, shown: str, printed: str) -> None:

@@ -1,0 +1,190 @@
+"""``hivemind backup export``, which needs no daemon."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import Exit, print_remark, warn
+from hivemind.terminal.terminal_text import ByteOutput
+
+if TYPE_CHECKING:
+    from hivemind.recovery.export.location import Location
+    from hivemind.recovery.export.point import Point
+
+_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+_COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
+_S3 = "s3://"
+
+
+@click.group()
+def backup() -> None:
+    """Read backups without a cluster.
+
+    `volume backup` and `volume backup-schedule` make backups of data, and `admin backup` of the cluster's state.
+    """
+
+
+@backup.command()
+@click.argument("location")
+@click.argument("name", required=False)
+@click.option("--point", help="Recovery point: its ID, a unique part of that, or `wal` (default: the newest backup).")
+@click.option(
+    "--to", "destination", metavar="PATH", help="Extract to this new directory or file; - is standard output."
+)
+@click.option("--file", "member", metavar="PATH", help="With --to, extract only this file.")
+@click.option("--list", "lists_files", is_flag=True, help="List the files in the recovery point.")
+@click.option("--verify", is_flag=True, help="Read and check all recovery points, or those of NAME and --point.")
+@click.option("--passphrase-file", type=_FILE, help="File with the passphrase of the backups.")
+@click.option("--s3-endpoint", help="URL of the S3 service (default: AWS).")
+@click.option("--s3-region", help="Region of the bucket.")
+@click.option(
+    "--s3-addressing-style",
+    type=click.Choice(["auto", "path", "virtual"]),
+    help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
+)
+@click.option("--s3-access-key-id", help="Access key ID (default: from this machine's environment or role).")
+@click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key.")
+@click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
+def export(
+    location: str,
+    name: str | None,
+    point: str | None,
+    destination: str | None,
+    member: str | None,
+    lists_files: bool,
+    verify: bool,
+    passphrase_file: Path | None,
+    output: str,
+    **s3: Any,
+) -> None:
+    """List, verify or extract the backups in LOCATION, with no daemon running.
+
+    LOCATION is a directory, s3://BUCKET/PREFIX, or the file of one backup. NAME is what was backed up, such as the
+    schedule shop/nightly. Without --to, --list or --verify, the command lists the recovery points.
+    """
+    from hivemind.cli.commands.admin.files import report_problems
+    from hivemind.interruptible import run_interruptible
+    from hivemind.recovery.export import finding
+    from hivemind.recovery.export.location import Passphrase
+    from hivemind.recovery.export.point import ExportError
+
+    if (destination is not None) + lists_files + verify > 1:
+        raise click.UsageError("expected at most one of --to, --list and --verify")
+    if member is not None and destination is None:
+        raise click.UsageError("--file needs --to, which may be - for standard output")
+    source = _parse_location(location, s3)
+
+    async def work(passphrase: Passphrase) -> bool:
+        if isinstance(source, Path):
+            points, problems = [await finding.find_in_file(source, passphrase)], list[str]()
+        else:
+            points, problems = await finding.find_points(source, passphrase, name)
+        if not points:
+            raise ExportError(problems[0] if problems else f"{location} has no backups{f' of {name}' if name else ''}")
+        for problem in problems:
+            warn(f"not listed: {problem}")
+        if destination is None and not lists_files:
+            is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
+            return is_good and not (verify and problems)
+        chosen = finding.choose_point(points, point)
+        if passphrase_file is not None and not chosen.summary.encrypted:
+            warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
+        if destination is None:
+            await chosen.list_files(_print_path)
+        else:
+            await _extract(chosen, member, destination)
+        return True
+
+    with report_problems():
+        try:
+            if not run_interruptible(
+                work, Passphrase(None if passphrase_file is None else passphrase_file.read_bytes())
+            ):
+                sys.exit(Exit.GENERAL)
+        except ExportError as error:
+            raise click.ClickException(str(error)) from error
+
+
+def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:
+    """Return a path for a single file. Raises click.UsageError."""
+    import msgspec
+
+    from consensus.model.backup import S3Place, S3Target
+    from hivemind.recovery.export.location import DirectoryLocation, S3Location
+
+    given = {key.removeprefix("s3_"): value for key, value in options.items() if value is not None}
+    if not text.startswith(_S3):
+        path = Path(text)
+        if given or not (text and (path.is_dir() or path.is_file())):
+            expected = f"{_S3}BUCKET/PREFIX with --s3-…" if given else f"a directory, a file or {_S3}BUCKET/PREFIX"
+            raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
+        return DirectoryLocation(path) if path.is_dir() else path.resolve()
+    key_file = given.pop("secret_key_file", None)
+    if (key_file is None) != ("access_key_id" not in given):
+        raise click.UsageError("expected both --s3-access-key-id and --s3-secret-key-file, or neither")
+    bucket, _, prefix = text.removeprefix(_S3).partition("/")
+    try:
+        target = msgspec.convert({"bucket": bucket, "prefix": prefix, **given}, S3Target)
+        secret_key = None if key_file is None else key_file.read_text("utf-8").strip()
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise click.UsageError(f"LOCATION or --s3-…: {error}") from error
+    for field, problem in S3Place.problems(target):
+        raise click.UsageError(f"{'--s3-endpoint' if field == 'endpoint' else 'LOCATION'}: {problem}")
+    return S3Location(target, secret_key)
+
+
+async def _show_points(points: Sequence[Point], output: str, *, verify: bool) -> bool:
+    """Print a row for each point. Returns False if one fails its verification."""
+    from consensus.encoding.timestamp import format_utc
+    from hivemind.recovery.export.point import ExportError
+
+    rows: list[dict[str, Any]] = []
+    for point in points:
+        summary = point.summary
+        row = {
+            "name": summary.name,
+            "kind": summary.kind,
+            "point": summary.point,
+            "since": None if summary.first_s is None else format_utc(summary.first_s),
+            "time": format_utc(summary.at_s),
+            "bytes": summary.size_bytes,
+            "encrypted": summary.encrypted,
+        }
+        if verify:
+            try:
+                await point.verify()
+                row |= {"status": "ok", "error": None}
+            except ExportError as error:
+                print_remark(f"hivemind: {error}")
+                row |= {"status": "failed", "error": str(error)}
+        rows.append(row)
+    columns = _COLUMNS | ({"SINCE": "since"} if any(row["since"] for row in rows) else {})
+    show(output, rows, columns | ({"STATUS": "status"} if verify else {}) | {"POINT": "point"}, wide=True)
+    return not any(row.get("error") for row in rows)
+
+
+def _print_path(path: str) -> None:
+    """One line for each file, whatever bytes its name has."""
+    click.echo(path if path.isprintable() else path.encode("unicode_escape").decode())
+
+
+async def _extract(point: Point, member: str | None, destination: str) -> None:
+    from hivemind.recovery.export.outputs import create_file
+
+    remarks = []
+    if destination == "-":
+        write = ByteOutput(sys.stdout).write
+        await (point.copy_all(write) if member is None else point.copy_file(member, write))
+    elif member is None:
+        remarks = await point.extract(Path(destination))
+    else:
+        with create_file(Path(destination)) as write_file:
+            await point.copy_file(member, write_file)
+    for remark in (f"Exported {point.summary.point}.", *remarks):
+        print_remark(remark)

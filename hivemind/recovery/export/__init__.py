@@ -1,0 +1,11 @@
+"""Reads the backups in a directory or a bucket without a daemon, for ``hivemind backup export``.
+
+Nothing in a location is trusted. A further kind of recovery point is a subclass of `Point`, which `finding` returns.
+
+location.py    a directory or a place in S3, and the passphrase for its objects
+point.py       what every kind of recovery point can do
+finding.py     lists the recovery points of a location, and chooses one
+volumes.py     archives of volumes, incremental backups and dumps
+wal.py         a base backup of PostgreSQL with the WAL that follows it
+outputs.py     creates files and directories only once they are complete
+"""

@@ -1,0 +1,160 @@
+"""Lists the recovery points of a location by the names of its objects, and chooses one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import trio
+
+from consensus.model.namespace import word
+from hivemind.recovery.export.location import DirectoryLocation, Location, Passphrase, reading
+from hivemind.recovery.export.point import ExportError, Point, Summary
+from hivemind.recovery.export.volumes import DumpPoint, FilesPoint
+from hivemind.recovery.export.wal import WAL, WalPoint
+from runtime.databases.catalog import Catalog, parse_entry
+from runtime.volumes import sealing
+from runtime.volumes.archive import DUMP_MARKS
+from runtime.volumes.backups.increments import DATA_FOLDER
+from runtime.volumes.backups.names import (
+    BackupName,
+    backups_of,
+    explain_doubt,
+    list_candidates,
+    measure_backups,
+    parse_name,
+)
+from runtime.volumes.backups.store import BackupStore, StoreError
+from runtime.volumes.backups.stored_pieces import read_stored
+
+_SHOWN_NAMES = 10
+_LAST_SECOND = 253_402_300_799
+"""Of the year 9999."""
+
+
+async def find_points(
+    location: Location, passphrase: Passphrase, name: str | None = None
+) -> tuple[list[Point], list[str]]:
+    """Return the points of `name` or of all, each name's default first, and why some folders cannot be listed.
+
+    Raises ExportError.
+    """
+    try:
+        folders = ["", *sorted(filter(None, await location.list_folders()))]
+    except StoreError as error:
+        raise ExportError(str(error)) from error
+    points, problems = list[Point](), list[str]()
+    for folder in folders:
+        if name is None or word(name) == (folder or location.name):
+            try:
+                points += await _find_in_folder(location, folder, passphrase)
+            except StoreError as error:
+                problems.append(str(error))
+    return points, problems
+
+
+async def _find_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[Point]:
+    sizes = await _list_sizes(location.open(folder))
+    volumes = {name.volume for text in sizes if (name := parse_name(text)) is not None}
+    by_volume = sorted((backups_of(volume, sizes) for volume in volumes), key=lambda names: -names[0].began_s)
+    if not by_volume:
+        return []
+    schedule, _, namespace = (folder or location.name).partition("-IN-")
+    title = f"{namespace}/{schedule}" if namespace else schedule
+    names = [name for of_volume in by_volume for name in of_volume]
+    data = await _list_sizes(location.open(folder, DATA_FOLDER)) if any(name.base for name in names) else {}
+    stored, points = measure_backups(names, sizes, data), dict[str, DumpPoint | FilesPoint]()
+    for name, each in zip(names, stored, strict=True):
+        kind = f"{name.dump} dump" if name.dump else "files"
+        summary = Summary(
+            name=title,
+            kind=kind,
+            point=name.text,
+            at_s=name.began_s,
+            encrypted=name.sealed,
+            size_bytes=each.total_bytes,
+        )
+        points[name.text] = (DumpPoint if name.dump else FilesPoint)(summary, location, folder, passphrase)
+    points[names[0].text].doubt = explain_doubt(list_candidates(stored, names[0].dump))
+    wal = location.open(folder, WAL)
+    return [*points.values(), *_find_wal(wal, await _list_sizes(wal), names, points, passphrase)]
+
+
+def _find_wal(
+    store: BackupStore,
+    sizes: Mapping[str, int],
+    names: Sequence[BackupName],
+    backups: Mapping[str, Point],
+    passphrase: Passphrase,
+) -> Iterator[WalPoint]:
+    catalog = Catalog(filter(None, map(parse_entry, sizes)), names)
+    chains = [chain for history in catalog.histories for chain in catalog.list_chains(history)]
+    for chain in sorted(chains, key=lambda chain: -chain.until_ms):
+        base, history = backups[chain.backup], chain.base.history
+        if isinstance(base, FilesPoint) and chain.until_ms and chain.seconds[1] <= _LAST_SECOND:
+            summary = Summary(
+                name=base.summary.name,
+                kind="wal",
+                point=chain.base.name,
+                first_s=chain.seconds[0],
+                at_s=chain.seconds[1],
+                encrypted=bool(history.key),
+                size_bytes=base.summary.size_bytes + sum(sizes[chunk.name] for chunk, _ in chain.chunks),
+            )
+            forks = catalog.list_forks(history, chain.chunks[-1][0].timeline)
+            yield WalPoint(summary, base, chain, forks, store, passphrase)
+
+
+async def _list_sizes(store: BackupStore) -> dict[str, int]:
+    return {each.name: each.size_bytes for each in await store.stored()}
+
+
+async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
+    """Return the point that is one file. Its contents say what it is, since it may have any name.
+
+    Raises ExportError, OSError.
+    """
+    location, name, status = DirectoryLocation(path.parent), parse_name(path.name), await trio.Path(path).stat()
+    store = location.open()
+
+    async def read_start(secret: bytes | None) -> bytes:
+        async with read_stored(store, path.name, secret) as pieces:
+            return await anext(pieces, b"")
+
+    with reading(path.name):
+        start = await read_start(None)
+        if encrypted := start.startswith(sealing.MAGIC):
+            start = await read_start(await passphrase.match(store, path.name))
+    is_dump = start.startswith(tuple(DUMP_MARKS.values()))
+    summary = Summary(
+        name=path.name,
+        kind="dump" if is_dump else "files",
+        point=path.name,
+        at_s=status.st_mtime if name is None else name.began_s,
+        encrypted=encrypted,
+        size_bytes=status.st_size,
+    )
+    return (DumpPoint if is_dump else FilesPoint)(summary, location, "", passphrase)
+
+
+def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point]:
+    """Return the points whose ids contain `wanted`, or whose kind it is. Raises ExportError if there is none."""
+    if wanted is None:
+        return points
+    exact = [each for each in points if wanted in (each.summary.point, each.summary.kind)]
+    if found := exact or [each for each in points if wanted in each.summary.point]:
+        return found
+    raise ExportError(f"--point: there is no recovery point {wanted!r}; without it, the command lists them")
+
+
+def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
+    """Return the one point that the user means, by default the newest. Raises ExportError."""
+    points = select_points(points, wanted)
+    if len(names := sorted({each.summary.name for each in points})) > 1:
+        raise ExportError(f"NAME: expected one of {', '.join(names[:_SHOWN_NAMES])}")
+    if wanted is None and points[0].doubt:
+        raise ExportError(f"choose a recovery point with --point: {points[0].doubt}")
+    if wanted is not None and len(points) > 1:
+        shown = ", ".join(each.summary.point for each in points[:_SHOWN_NAMES])
+        raise ExportError(f"--point: {wanted!r} matches {len(points)} recovery points: {shown}")
+    return points[0]

@@ -1,0 +1,64 @@
+"""What every kind of recovery point can do."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec import Struct
+
+Write = Callable[[bytes], object]
+
+
+class ExportError(Exception):
+    """The message is for the user."""
+
+
+class Summary(Struct, frozen=True, kw_only=True):
+    """What the names in a location say of a recovery point.
+
+    Attributes:
+        name: of what was backed up; so far that of a schedule.
+        point: tells it from the others of that name.
+        at_s: the Unix time of its data. With `first_s`, it restores each second from that one on.
+        size_bytes: how much an export reads.
+    """
+
+    name: str
+    kind: str
+    point: str
+    at_s: float
+    first_s: float | None = None
+    encrypted: bool
+    size_bytes: int
+
+
+class Point(ABC):
+    """A recovery point. Methods raise ExportError, and OSError for their output.
+
+    Each one reads to the checksum, so what it has passed on is good only once it has returned. `doubt` says why it
+    should not be chosen by default.
+    """
+
+    summary: Summary
+    doubt = ""
+
+    @abstractmethod
+    async def verify(self) -> None: ...
+
+    @abstractmethod
+    async def list_files(self, show: Callable[[str], object]) -> None:
+        """Pass the path of each file to `show`."""
+
+    @abstractmethod
+    async def copy_file(self, path: str, write: Write) -> None:
+        """Pass the contents of one of those files to `write`."""
+
+    @abstractmethod
+    async def copy_all(self, write: Write) -> None:
+        """Pass everything to `write`, as one uncompressed stream."""
+
+    @abstractmethod
+    async def extract(self, destination: Path) -> list[str]:
+        """Create `destination` with everything, or nothing after an error. Returns remarks for the user."""

@@ -1,0 +1,171 @@
+"""Archives of volumes, incremental backups and dumps as recovery points."""
+
+from __future__ import annotations
+
+import posixpath
+import stat
+import tarfile
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import IO, TypeVar, cast
+
+import trio
+
+from hivemind.recovery.export.location import Location, Passphrase, reading
+from hivemind.recovery.export.outputs import create_directory, create_file
+from hivemind.recovery.export.point import ExportError, Point, Summary, Write
+from runtime.volumes.archive import (
+    PIECE_BYTES,
+    Peekable,
+    check_archive,
+    open_decompressor,
+    read_archive,
+    translate_archive_errors,
+    walk_archive,
+)
+from runtime.volumes.backups.dump_format import check_dump, unpack_dump
+from runtime.volumes.backups.increments import DATA_FOLDER, Increments
+from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.stored_pieces import read_stored
+from runtime.volumes.tar_writer import ATTRIBUTE
+from runtime.volumes.thread_streams import ThreadReader
+
+T = TypeVar("T")
+DUMP_FILE = "dump"
+_PRIVILEGED_ATTRIBUTES = (f"{ATTRIBUTE}security.", f"{ATTRIBUTE}trusted.")
+
+
+class _StoredPoint(Point):
+    """The backup `summary.point` in a folder of a location."""
+
+    def __init__(self, summary: Summary, location: Location, folder: str, passphrase: Passphrase) -> None:
+        self.summary = summary
+        self._location, self._folder, self._passphrase = location, folder, passphrase
+
+    async def _read(self, use: Callable[[IO[bytes]], T]) -> T:
+        """Call `use` in a thread with the decrypted backup. An incremental one is rebuilt as an archive."""
+        text, store = self.summary.point, self._location.open(self._folder)
+        with reading(text):
+            passphrase = await self._passphrase.match(store, text) if self.summary.encrypted else None
+            if (name := parse_name(text)) is not None and name.base:
+                opened = Increments(store, self._location.open(self._folder, DATA_FOLDER)).read(name, passphrase)
+            else:
+                opened = read_stored(store, text, passphrase)
+            async with opened as pieces:
+                return await trio.to_thread.run_sync(use, cast(IO[bytes], ThreadReader(pieces)))
+
+
+class DumpPoint(_StoredPoint):
+    """A dump is one file: the output of its command."""
+
+    async def verify(self) -> None:
+        await self._read(check_dump)
+
+    async def list_files(self, show: Callable[[str], object]) -> None:
+        await self.verify()
+        show(DUMP_FILE)
+
+    async def copy_file(self, path: str, write: Write) -> None:
+        if path != DUMP_FILE:
+            raise ExportError(f"--file: {self.summary.point} is a dump, which is the one file {DUMP_FILE!r}")
+        await self.copy_all(write)
+
+    async def copy_all(self, write: Write) -> None:
+        def copy(packed: IO[bytes]) -> None:
+            for piece in unpack_dump(packed):
+                write(piece)
+
+        await self._read(copy)
+
+    async def extract(self, destination: Path) -> list[str]:
+        with create_file(destination) as write:
+            await self.copy_all(write)
+        return []
+
+
+class FilesPoint(_StoredPoint):
+    async def verify(self) -> None:
+        await self._read(check_archive)
+
+    async def list_files(self, show: Callable[[str], object]) -> None:
+        def walk(packed: IO[bytes]) -> None:
+            with translate_archive_errors():
+                for _, member in walk_archive(open_decompressor(Peekable(packed))):
+                    if path := _normalize(member.name):
+                        show(f"{path}/" if member.isdir() else path)
+
+        await self._read(walk)
+
+    async def copy_file(self, path: str, write: Write) -> None:
+        member = await self._read(partial(_copy_member, path=_normalize(path), write=write))
+        if member is not None and member.islnk():
+            # The contents are with the file's first name, which the stream has passed.
+            member = await self._read(partial(_copy_member, path=_normalize(member.linkname), write=write))
+        if member is None:
+            raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
+        if not member.isreg():
+            kind = f"a link to {member.linkname!r}" if member.linkname else "a directory or a special file"
+            raise ExportError(f"--file: expected a regular file, and {path!r} is {kind}")
+
+    async def copy_all(self, write: Write) -> None:
+        def copy(packed: IO[bytes]) -> None:
+            with translate_archive_errors():
+                for _ in walk_archive(cast(IO[bytes], _Tee(open_decompressor(Peekable(packed)), write))):
+                    pass
+
+        await self._read(copy)
+
+    async def extract(self, destination: Path) -> list[str]:
+        with create_directory(destination) as directory:
+            return await self.unpack(directory)
+
+    async def unpack(self, directory: Path) -> list[str]:
+        """Fill an empty directory, without anything that would give its files privileges on this machine."""
+        disarmed = 0
+
+        def admit(member: tarfile.TarInfo) -> bool:
+            nonlocal disarmed
+            is_device = member.ischr() or member.isblk()
+            mode = member.mode if member.isdir() else member.mode & ~(stat.S_ISUID | stat.S_ISGID)
+            headers = {
+                key: text for key, text in member.pax_headers.items() if not key.startswith(_PRIVILEGED_ATTRIBUTES)
+            }
+            disarmed += is_device or (mode, headers) != (member.mode, member.pax_headers)
+            member.mode, member.pax_headers = mode, headers
+            return not is_device
+
+        await self._read(partial(read_archive, directory, admit=admit))
+        remark = (
+            f"Devices, set-ID bits and privileged attributes were left out (files: {disarmed});"
+            " `--to -` writes a tar that has them."
+        )
+        return [remark] if disarmed else []
+
+
+def _normalize(path: str) -> str:
+    return posixpath.normpath(f"/{path}").lstrip("/")
+
+
+def _copy_member(packed: IO[bytes], path: str, write: Write) -> tarfile.TarInfo | None:
+    """Return the first member with the path. If it is a regular file, pass its contents to `write`."""
+    found = None
+    with translate_archive_errors():
+        for tar, member in walk_archive(open_decompressor(Peekable(packed))):
+            if found is None and _normalize(member.name) == path:
+                found, file = member, tar.extractfile(member) if member.isreg() else None
+                while file is not None and (piece := file.read(PIECE_BYTES)):
+                    write(piece)
+    return found
+
+
+class _Tee:
+    """A reader that also passes what is read to `write`."""
+
+    def __init__(self, source: IO[bytes], write: Write) -> None:
+        self._source, self._write = source, write
+
+    def read(self, size: int) -> bytes:
+        data = self._source.read(size)
+        self._write(data)
+        return data

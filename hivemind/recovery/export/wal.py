@@ -1,0 +1,168 @@
+"""A base backup of PostgreSQL and the WAL that follows it without a gap, as a recovery point.
+
+Its files are those of the volume below `volume`, and those for PostgreSQL's `restore_command` below `wal`.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import trio
+
+from hivemind.recovery.export.location import Passphrase, reading
+from hivemind.recovery.export.outputs import create_directory
+from hivemind.recovery.export.point import ExportError, Point, Summary, Write
+from hivemind.recovery.export.volumes import FilesPoint
+from runtime.databases.catalog import BaseFacts, Chain, Chunk, Entry
+from runtime.databases.positions import Timeline, floor_to_segment, format_history, name_history, name_segment
+from runtime.volumes.archive import PIECE_BYTES, ArchiveError
+from runtime.volumes.backups.dump_format import unpack_dump
+from runtime.volumes.backups.store import BackupStore
+from runtime.volumes.backups.stored_pieces import read_stored
+
+VOLUME, WAL = "volume", "wal"
+_MOST_OBJECT_BYTES = 16 << 20
+"""Twice what a daemon writes."""
+_SEGMENT_SIZES = [1 << power for power in range(20, 31)]
+_PARALLEL_READS = 4
+
+
+class WalPoint(Point):
+    """`store` has the objects of `chain`, and `forks` lead to its last timeline."""
+
+    def __init__(
+        self,
+        summary: Summary,
+        base: FilesPoint,
+        chain: Chain,
+        forks: Sequence[Timeline],
+        store: BackupStore,
+        passphrase: Passphrase,
+    ) -> None:
+        self.summary = summary
+        self._base, self._chain, self._store, self._passphrase = base, chain, store, passphrase
+        self._chunks = [chunk for chunk, _ in chain.chunks]
+        self._timeline = self._chunks[-1].timeline
+        self._history = {name_history(self._timeline): format_history(forks).encode()} if forks else {}
+        self._secret: bytes | None = None
+
+    async def verify(self) -> None:
+        await self._read_facts()
+        await self._read_chunks(self._chunks, lambda _chunk, _data: None)
+        await self._base.verify()
+
+    async def list_files(self, show: Callable[[str], object]) -> None:
+        segment_bytes = (await self._read_facts()).segment_bytes
+        await self._base.list_files(lambda path: show(f"{VOLUME}/{path}"))
+        segments = {name for chunk in self._chunks for name, _, _ in _split(chunk, segment_bytes)}
+        for name in sorted({*segments, *self._history}):
+            show(f"{WAL}/{name}")
+
+    async def copy_file(self, path: str, write: Write) -> None:
+        folder, _, name = path.partition("/")
+        if folder == VOLUME:
+            await self._base.copy_file(name, write)
+            return
+        if folder == WAL and name in self._history:
+            write(self._history[name])
+            return
+        segment_bytes = (await self._read_facts()).segment_bytes
+        chunks = [each for each in self._chunks if any(name == part[0] for part in _split(each, segment_bytes))]
+        if folder != WAL or not chunks:
+            raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
+        with tempfile.TemporaryDirectory() as scratch:
+            await self._read_chunks(chunks, partial(_write_chunk, Path(scratch), segment_bytes))
+            async with await trio.open_file(Path(scratch, name), "rb") as file:
+                while piece := await file.read(PIECE_BYTES):
+                    write(piece)
+
+    async def copy_all(self, write: Write) -> None:
+        raise ExportError("--to: expected a directory for a base backup with its WAL, or --file")
+
+    async def extract(self, destination: Path) -> list[str]:
+        facts = await self._read_facts()
+        with create_directory(destination) as directory:
+            for folder in (VOLUME, WAL):
+                (directory / folder).mkdir()
+            for name, data in self._history.items():
+                (directory / WAL / name).write_bytes(data)
+            await self._read_chunks(self._chunks, partial(_write_chunk, directory / WAL, facts.segment_bytes))
+            remarks = await self._base.unpack(directory / VOLUME)
+        data_directory = f"{VOLUME}/{facts.directory[:200]}".removesuffix("/")
+        return [
+            *remarks,
+            f"The data directory of PostgreSQL {facts.major} is {data_directory!r}, and the last timeline is"
+            f" {self._timeline}. `hivemind help backup-export` says how to replay the WAL.",
+        ]
+
+    async def _read_facts(self) -> BaseFacts:
+        """Call it first: it also checks the passphrase."""
+        base = self._chain.base
+        with reading(base.name):
+            if base.history.key:
+                self._secret = await self._passphrase.match(self._store, base.name)
+            facts = msgspec.json.decode(await self._read(base), type=BaseFacts)
+            if facts.segment_bytes not in _SEGMENT_SIZES:
+                raise ArchiveError(f"no WAL has segments of {facts.segment_bytes} bytes")
+        for chunk in self._chunks:
+            if chunk.end - chunk.start > _MOST_OBJECT_BYTES:
+                raise ExportError(f"{chunk.name} is damaged: it is too large")
+        return facts
+
+    async def _read(self, entry: Entry) -> bytes:
+        packed = bytearray()
+        async with read_stored(self._store, entry.name, self._secret) as pieces:
+            async for piece in pieces:
+                _append(packed, [piece])
+        return bytes(await trio.to_thread.run_sync(_append, bytearray(), unpack_dump(io.BytesIO(packed))))
+
+    async def _read_chunks(self, chunks: Iterable[Chunk], use: Callable[[Chunk, bytes], None]) -> None:
+        waiting, failures = iter(chunks), list[Exception]()
+
+        async def fetch() -> None:
+            try:
+                for chunk in waiting:
+                    with reading(chunk.name):
+                        if len(data := await self._read(chunk)) != chunk.end - chunk.start:
+                            raise ArchiveError(f"it has {len(data)} bytes")
+                    use(chunk, data)
+            except (ExportError, OSError) as error:
+                failures.append(error)
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(_PARALLEL_READS):
+                nursery.start_soon(fetch)
+        if failures:
+            raise failures[0]
+
+
+def _append(data: bytearray, pieces: Iterable[bytes]) -> bytearray:
+    for piece in pieces:
+        data += piece
+        if len(data) > _MOST_OBJECT_BYTES:
+            raise ArchiveError("it is too large")
+    return data
+
+
+def _split(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str, int, slice]]:
+    """Yield the name of each segment that a chunk is in, its offset there, and its part of the chunk's bytes."""
+    for begin in range(floor_to_segment(chunk.start, segment_bytes), chunk.end, segment_bytes):
+        start = max(begin, chunk.start)
+        part = slice(start - chunk.start, begin + segment_bytes - chunk.start)
+        yield name_segment(chunk.timeline, begin, segment_bytes), start - begin, part
+
+
+def _write_chunk(folder: Path, segment_bytes: int, chunk: Chunk, data: bytes) -> None:
+    for name, offset, part in _split(chunk, segment_bytes):
+        path = folder / name
+        with path.open("r+b" if os.path.exists(path) else "xb") as file:
+            file.truncate(segment_bytes)
+            file.seek(offset)
+            file.write(data[part])
