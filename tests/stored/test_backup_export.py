@@ -109,6 +109,14 @@ def test_wal_across_a_failover(stored: Path, variant: str) -> None:
         assert export(target, "--point", "wal", "--file", inner, "--to", "-") == path.read_bytes()
 
 
+def test_wal_ends_before_an_object_that_a_verification_has_marked(stored: Path) -> None:
+    last = max((stored / "wal-zstd-plain/s/wal").glob("*.wal.*"))
+    last.write_bytes(b"")
+    Path(f"{last}.damaged").touch()
+    _, wal = json.loads(export(stored / "wal-zstd-plain", "--verify", "-o", "json"))
+    assert (wal["status"], wal["time"][:19]) == ("ok", "2027-01-15T08:00:11")
+
+
 def test_a_bucket(stored: Path) -> None:
     import boto3
 

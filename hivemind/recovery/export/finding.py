@@ -12,7 +12,7 @@ from hivemind.recovery.export.location import DirectoryLocation, Location, Passp
 from hivemind.recovery.export.point import ExportError, Point, Summary
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint
 from hivemind.recovery.export.wal import WAL, WalPoint
-from runtime.databases.catalog import Catalog, parse_entry
+from runtime.databases.catalog import Catalog, parse_damage, parse_entry
 from runtime.volumes import sealing
 from runtime.volumes.archive import DUMP_MARKS
 from runtime.volumes.backups.increments import DATA_FOLDER
@@ -87,7 +87,8 @@ def _find_wal(
     backups: Mapping[str, Point],
     passphrase: Passphrase,
 ) -> Iterator[WalPoint]:
-    catalog = Catalog(filter(None, map(parse_entry, sizes)), names)
+    damaged = [each.entry for each in map(parse_damage, sizes) if each is not None]
+    catalog = Catalog(filter(None, map(parse_entry, sizes)), names, damaged)
     chains = [chain for history in catalog.histories for chain in catalog.list_chains(history)]
     for chain in sorted(chains, key=lambda chain: -chain.until_ms):
         base, history = backups[chain.backup], chain.base.history
