@@ -188,17 +188,26 @@ def _make_checkpoint(
     call: Call, plan: Plan, submission: Submission, now: Sequence[Planned], first: FirstStage | None, *, is_queued: bool
 ) -> StackCheckpoint | None:
     state, stack, is_of_run = plan.state, plan.stack, call.identity.run is not None
-    known, previous = state.last_deploys.get(stack), find_open_deploy(state, stack)
-    inherits = False
-    if submission.is_recorded and submission.stage != "last" and previous is not None:
-        # A deploy that has applied everything counts as the previous version, unless this one aborts its rollouts.
-        is_unfinished = previous.mode == "atomic" or previous.has_deferred_changes
-        is_aborted = is_queued and bool(_find_blockers(plan).aborts)
-        inherits = (is_unfinished or is_aborted) and find_checkpoint(state, previous) is not None
-    extends = inherits or (submission.stage == "last" and known is not None and known.is_open)
+    known, is_last = state.last_deploys.get(stack), submission.stage == "last"
+    is_deploy = submission.is_recorded and not is_last and state.feature_level >= STACK_DEPLOYS
+    inherits = is_deploy and _inherits_target(plan, is_queued=is_queued)
+    extends = inherits or (is_last and known is not None and known.is_open)
     found = make_checkpoint(state, stack, now, first=first, is_of_run=is_of_run, extends=extends, has_more=is_queued)
     # With a new id, the client of the superseded deploy cannot roll this one back.
     return replace(found, id=make_id(), is_of_run=is_of_run) if found is not None and inherits else found
+
+
+def _inherits_target(plan: Plan, *, is_queued: bool) -> bool:
+    """Return whether the stack is between two versions, so that a rollback must go back to the one before."""
+    known, previous = plan.state.last_deploys.get(plan.stack), find_open_deploy(plan.state, plan.stack)
+    if known is not None and known.is_open:
+        return True  # Also after a first stage from before the upgrade, which has no row.
+    if previous is None or find_checkpoint(plan.state, previous) is None:
+        return False
+    # A deploy that has applied everything counts as the previous version, unless this one aborts its rollouts. An
+    # atomic one gets there only with its last stage, when its services have been observed serving.
+    is_unproven = previous.mode == "atomic" and previous.status is not StackDeployStatus.FINISHING
+    return is_unproven or (is_queued and bool(_find_blockers(plan).aborts))
 
 
 def _is_changing(plan: Plan) -> bool:

@@ -48,7 +48,7 @@ class History:
     def __init__(self, world, rng):
         self.world, self.rng = world, rng
         self.projects, self.rows, self.manual = {}, {}, {"migrate"}
-        self.accepted, self.problems = {}, []
+        self.accepted, self.problems, self.good = {}, [], 0
         world.fsm.on_answer(lambda *_: self.observe())
 
     def observe(self):
@@ -59,6 +59,10 @@ class History:
             known = self.rows.get(row.number)
             if known is not None and known.status.is_final and known.status is not row.status:
                 self.problems.append(f"deploy {row.number} went from {known.status} to {row.status}")
+            if row.status is StackDeployStatus.SUCCEEDED or (
+                row.status is StackDeployStatus.SUPERSEDED and known.status is StackDeployStatus.FINISHING
+            ):
+                self.good = max(self.good, row.number)
             self.rows[row.number] = row
         if any(not row.status.is_final for row in rows[:-1]):
             self.problems.append("an older deploy is open")
@@ -127,10 +131,9 @@ class History:
         assert all(row.status.is_final for row in self.rows.values())
         assert len(self.rows) <= len(self.projects), "a retried request was applied twice"
         assert len(set(self.accepted.values())) == len(self.accepted)
-        good = max(number for number, row in self.rows.items() if row.status is StackDeployStatus.SUCCEEDED)
-        last = self.rows[max(self.rows)]
+        good, last = self.good, self.rows[max(self.rows)]
         assert last.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK), last.message
-        # The newest successful deploy, which is one of the submitted versions.
+        # The newest deploy that replaced the old services, which is one of the submitted versions.
         specs = self.rows[good].objects.apps
         expected = {name: spec.env["VERSION"] for name, spec in specs.items() if name not in self.manual}
         candidates = [self.projects[self.accepted[good]]] if good in self.accepted else self.projects.values()
