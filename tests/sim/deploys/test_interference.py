@@ -138,14 +138,12 @@ async def test_the_old_service_stays_if_its_successor_is_removed(clock, world, m
     assert world.versions() == {"api": "1", "web": "1"}
 
 
-@pytest.mark.parametrize(("method", "body"), [("DELETE", None), ("PATCH", {"role": "viewer"})])
-async def test_the_last_stage_needs_the_authors_present_permissions_and_the_rollback_does_not(
-    clock, world, method, body
-):
+@pytest.mark.parametrize("change", [("DELETE", "/users/olga"), ("PUT", "/users/olga/role", {"role": "viewer"})])
+async def test_the_last_stage_needs_the_authors_present_permissions_and_the_rollback_does_not(clock, world, change):
     operator = await world.add_user("olga", Role.OPERATOR)
     await world.deploy(V1, operator)
     await world.submit(RENAME, operator)
-    assert (await world.admin.send(method, "/users/olga", body))[0] == 200
+    assert (await world.admin.send(*change))[0] == 200
     result = await world.wait(2)
     assert (result["status"], result["message"].partition(":")[0]) == ("rolled_back", "its last stage was refused")
     assert world.serving() == {"api": {"1"}, "web": {"1"}}
