@@ -36,6 +36,7 @@ services:
     depends_on: [db]
     environment: {{PGHOST: db, PGUSER: postgres, PGPASSWORD: change-me}}
     stop_grace_period: 1s
+    tmpfs: [/var/lib/postgresql/data]
     # As most applications do, it migrates each database that it finds, so a new one does not stay empty.
     command: [sh, -c, "while :; do psql -qc 'CREATE TABLE IF NOT EXISTS orders (n int)' 2>/dev/null; sleep 5; done"]
 volumes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -97,7 +98,8 @@ def test_damage_is_found_and_avoided(shop: Shop) -> None:
     count = archive_order(shop)
     for key in list_keys(shop, ".tar."):
         damage(shop, key)
-    restored, printed = count_restored(shop)
+    # For a given time, the newest base backup is tried first.
+    restored, printed = count_restored(shop, RESTORE.replace("latest", datetime.now(UTC).isoformat()))
     assert restored == count
     assert "of schedule weekly was used instead" in printed
 
