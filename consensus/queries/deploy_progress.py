@@ -20,11 +20,11 @@ from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployS
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.deadline import find_deadline_s, find_patience_s
-from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended
+from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended, was_one_shot
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.progress import find_serving_since_s
-from consensus.queries.stack_deploys import find_row, is_migration, list_replicas, was_one_shot
+from consensus.queries.stack_deploys import find_row, is_migration, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
 

@@ -84,10 +84,18 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     # A lost replica of a running app does not wait for updates: that would prolong an outage.
     awaits_updates = app is not None and (revision != app.revision or must_complete(state, app))
     dependencies = spec.depends_on
-    if _is_restored(state, spec.namespace, is_update=app is not None and revision != app.revision):
+    # A rollback does not restore one-shots. They keep the failed deploy's version, which needs that deploy's migration.
+    is_one_shot = app is not None and was_one_shot(state, app)
+    if not is_one_shot and _is_restored(state, spec.namespace, is_update=app is not None and revision != app.revision):
         dependencies = [each for each in dependencies if each.condition != "completed"]
     measured = (measure_dependency(state, dependency, awaits_updates=awaits_updates) for dependency in dependencies)
     return [awaited for awaited in measured if awaited is not None]
+
+
+def was_one_shot(state: State, app: App) -> bool:
+    """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
+    last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
+    return must_complete(state, app) or (last is not None and last.one_shot)
 
 
 def _is_restored(state: State, stack: str, *, is_update: bool) -> bool:

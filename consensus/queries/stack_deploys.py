@@ -65,9 +65,3 @@ def is_down(state: State, app: App) -> bool:
 def is_migration(state: State, app: App) -> bool:
     """Return whether other apps wait for this one to exit."""
     return app.spec.restart.policy != "always" and must_complete(state, app)
-
-
-def was_one_shot(state: State, app: App) -> bool:
-    """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
-    last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
-    return must_complete(state, app) or (last is not None and last.one_shot)

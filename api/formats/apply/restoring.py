@@ -14,7 +14,8 @@ from consensus.apply.naming import as_written
 from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.queries.stack_deploys import find_row, list_replicas, was_one_shot
+from consensus.queries.endings import was_one_shot
+from consensus.queries.stack_deploys import find_row, list_replicas
 from consensus.store.state import State
 
 T = TypeVar("T")
