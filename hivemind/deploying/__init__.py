@@ -17,10 +17,13 @@ folders.py          fills the volumes that stand for the project's folders, and 
 image_build.py      builds one image on a node
 input_files.py      reads paths, standard input and URLs
 manifests.py        reads Kubernetes manifests
-older_nodes.py      deploys to nodes that refuse the newer fields of mounts
-project.py          deploys a compose project, or plans that
+older_nodes.py      deploys to nodes that refuse newer fields
+project.py          prepares and submits a compose project, or plans that
 project_files.py    reads a compose project with the local files that it mounts
 services.py         which services of a compose project are deployed, and with how many replicas
+stack_deploy.py     a stack deploy as the API reports it
+submission.py       submits a deploy in one request
+watch.py            watches a deploy until it ends
 decrypted_variables.py  lists the variables of a compose project that came from encrypted files
 sops_documents.py   rewrites the JSON and YAML documents of SOPS with their decrypted values
 sops.py             decrypts the files that SOPS has encrypted

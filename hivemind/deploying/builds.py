@@ -25,7 +25,7 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.image_build import run_build
 from hivemind.deploying.services import list_needed
-from runtime.builds.base_images import list_needed_images, replace_images
+from runtime.builds.base_images import list_needed_images, list_open_arguments, replace_images
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -81,11 +81,16 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
 
 
 def list_builds(
-    project: Project, stack: ExitStack, report: Report, services: Collection[str] | None = None
+    project: Project,
+    stack: ExitStack,
+    report: Report,
+    services: Collection[str] | None = None,
+    build_args: Mapping[str, str] = {},
 ) -> list[ServiceBuild]:
     """Return the images to build for `services`, by default for all, each once and after those that it is built from.
 
-    Clones of repositories last until `stack` ends. Raises DeployError for what cannot be honoured.
+    A build gets those of `build_args` that its Dockerfile declares without a default, so that they outdate no other
+    image. Clones of repositories last until `stack` ends. Raises DeployError for what cannot be honoured.
     """
     defined = project.document["services"]
     builders: dict[str, str] = {}
@@ -101,7 +106,7 @@ def list_builds(
         if (name := waiting.popleft()) in seen:
             continue
         seen.add(name)
-        build = _read_build(project, name, clones, report)
+        build = _read_build(project, name, clones, report, build_args)
         if build is not None and builds.setdefault(build.names[0], build) is build:
             waiting += [builders[base] for base in build.bases if base in builders]
     return _sort_builds(list(builds.values()), defined)
@@ -123,7 +128,9 @@ def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) ->
     return done
 
 
-def _read_build(project: Project, name: str, clones: Clones, report: Report) -> ServiceBuild | None:
+def _read_build(
+    project: Project, name: str, clones: Clones, report: Report, build_args: Mapping[str, str]
+) -> ServiceBuild | None:
     """Return the build of the service `name`; None if it has none. Raises DeployError."""
     service = project.document["services"][name]
     given = service.get("build")
@@ -147,6 +154,8 @@ def _read_build(project: Project, name: str, clones: Clones, report: Report) -> 
     else:
         context = read_context(Path(address), given.get("dockerfile"), inline=given.get("dockerfile_inline"))
     dockerfile, args = context.read_dockerfile(), options.get("args", {})
+    if declared := build_args.keys() & list_open_arguments(dockerfile, args, options.get("target", "")):
+        args = options["args"] = {name: build_args[name] for name in sorted(declared)} | args
     if named:
         # The API of engines has no named contexts.
         dockerfile = replace_images(dockerfile, args, named)

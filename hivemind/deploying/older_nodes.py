@@ -16,6 +16,14 @@ T = TypeVar("T")
 _REFUSAL = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
 _NO_STAGES = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
 _NO_DECRYPTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
+_NO_DEPLOYS = re.compile(
+    r"\b(atomic|timeout|restart): unknown field|unknown field\W+(atomic|timeout|restart)\b|needs feature level 6\b"
+)
+
+
+def lacks_stack_deploys(error: ApiError) -> bool:
+    """Return whether a request was refused because the cluster is below feature level 6. Nothing was changed then."""
+    return error.status in (400, 409) and _NO_DEPLOYS.search(str(error)) is not None
 
 
 def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:

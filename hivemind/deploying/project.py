@@ -1,13 +1,12 @@
-"""Deploys a compose project: builds its images, copies its folders, and sends its services."""
+"""Deploys a compose project: builds its images, copies its folders, and submits its services."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
@@ -16,17 +15,11 @@ from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Notice, Report, ignore
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.project_files import fetch_volumes
+from hivemind.deploying.submission import DeployMode, Submission, submit
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
     from hivemind.client._async.requests import AsyncRequests
-
-
-class PendingDeploy(Struct, frozen=True):
-    """The response to the first stage of a deploy, and the function that sends the last one."""
-
-    answer: dict[str, Any]
-    finish: Callable[[], dict[str, Any]] | None = None
 
 
 def deploy_project(
@@ -36,43 +29,50 @@ def deploy_project(
     choices: ConflictChoices,
     report: Report,
     *,
+    mode: DeployMode,
     whole: Project | None = None,
     prune: bool | None = None,
     pull: bool = False,
     build: bool | None = None,
     force_recreate: bool = False,
-    in_stages: bool = True,
-) -> PendingDeploy:
-    """Build the images, copy the folders and deploy the services, without waiting.
+    build_args: Mapping[str, str] = {},
+) -> Submission:
+    """Build the images, copy the folders and submit the deploy, without waiting. Raises DeployError and ClientError.
 
-    `whole` also has the services that were not chosen, on whose images others may build. `in_stages`: whether the
-    caller will wait and finish the deploy. The other arguments are the flags of ``stack deploy``.
+    `whole` also has the services that were not chosen, on whose images others may build. `build_args` are as for
+    `list_builds`. The other arguments are the flags of ``stack deploy``.
     """
     from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
 
-    own = connection.in_namespace(project.name)
+    def check(project: Project, report: Report) -> set[str]:
+        """Send a dry run, and return the names of the apps."""
+        plan = submit(project.name, partial(_put, connection, project, report, prune=prune, dry_run=True), mode)
+        return {
+            each["name"] for each in plan.response["objects"] if each["kind"] == "app" and each["change"] != "delete"
+        }
+
+    own, services = connection.in_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
-        builds = [] if build is False else list_builds(whole or project, clones, report, project.document["services"])
+        builds = [] if build is False else list_builds(whole or project, clones, report, services, build_args)
         pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
-            # First see whether the stack can be deployed.
-            _put(connection, add_images(project, pending), ignore, prune=prune, dry_run=True)
+            check(add_images(project, pending), ignore)
             build_all(own, pending, report)
     project = add_images(project)
-    mounts = [mount for service in project.document["services"].values() for mount in service.get("volumes", ())]
-    if project.folders or any(mount["type"] == "bind" for mount in mounts):
-        # First see whether the stack can be deployed, and say which services will wait for paths of the nodes.
-        _put(connection, project, report, prune=prune, dry_run=True, stage="first" if in_stages else None)
+    has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
+    # Edits of folders cannot be rolled back. The check also says which services will wait for paths of the nodes.
+    apps = check(project, report) if project.folders or has_binds or force_recreate else set()
     has_folders = project.folders or choices.overwrite or choices.keep
     copied, readers = _update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
-    answer = _put(
-        connection, project, report, prune=prune, pull=pull, source=source, stage="first" if in_stages else None
-    )
-    _note_differences(answer, report)
-    outdated = {each["name"] for each in answer["objects"]} if force_recreate else readers
-    if restarted := _add_folder_changes(answer, copied, outdated):
+    # Not every service is an app: some are sidecars, and Traefik is replaced by routes.
+    restart = sorted(apps if force_recreate else apps & readers)
+    send = partial(_put, connection, project, report, prune=prune, pull=pull, source=source)
+    submission = submit(project.name, send, mode, restart=restart)
+    _note_differences(submission.response, report)
+    # A cluster that has recorded the deploy has restarted the services in the same commit.
+    if restarted := _add_folder_changes(submission.response, copied, restart if submission.number is None else ()):
         own.ask(lambda client: _restart(client, restarted))
-    return PendingDeploy(answer, partial(_put, connection, project, ignore, prune=prune, source=source, stage="last"))
+    return submission
 
 
 def plan_project(
@@ -91,7 +91,7 @@ def plan_project(
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated(own, builds, again=bool(build)))
-    answer = _put(connection, add_images(project, pending), report, prune=prune, dry_run=True)
+    answer = _put(connection, add_images(project, pending), report, {}, prune=prune, dry_run=True)
     mark_unbuilt_images(answer)
     _note_differences(answer, report)
     if project.folders:
@@ -146,17 +146,19 @@ def _put(
     connection: Connection,
     project: Project,
     report: Report,
+    fields: Mapping[str, Any],
     *,
     prune: bool | None,
     pull: bool = False,
     dry_run: bool = False,
     source: dict[str, Any] | None = None,
-    stage: str | None = None,
 ) -> dict[str, Any]:
-    body: dict[str, Any] = {"compose": project.deployed_document, "source": source, "dry_run": dry_run}
-    # Released versions know neither null, nor `pull` and `stage`.
+    body: dict[str, Any] = {"compose": project.deployed_document, "source": source, "dry_run": dry_run, **fields}
+    # The last stage repeats the first, which has looked up the tags and reported the warnings.
+    if fields.get("stage") == "last":
+        pull, report = False, ignore
+    # Released versions know neither null nor `pull`.
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
-    body |= {} if stage is None else {"stage": stage}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, report))
     for warning in answer["warnings"]:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,38 +15,43 @@ from api.formats.compose.loader.loading import FILE_NAMES, read_project_variable
 from consensus.model.expansion import get_allowance
 from hivemind.deploying.compose_files import find_files_in
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
+from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.manifests import MANIFEST_ENDINGS, limit_files, read_documents
-from hivemind.deploying.project import PendingDeploy, deploy_project
+from hivemind.deploying.project import deploy_project
 from hivemind.deploying.project_files import read_project
 from hivemind.deploying.sops import KEY_VARIABLE, Keyring
+from hivemind.deploying.stack_deploy import make_deploys_path
+from hivemind.deploying.submission import DeployMode, Submission, submit
 from hivemind.from_checkout.paths import Checkout
 from hivemind.terminal.remarks import warn
 from hivemind.watching.changes import show_changes
 from hivemind.watching.connection import OutputConnection
 from hivemind.watching.events import print_event
-from hivemind.watching.outcome import Watch, add_deferred
-from runtime.pipelines.stack_order import HIDE, READ, WAITS, StackOrder
+from hivemind.watching.stack_progress import wait_for_submission
+from runtime.pipelines.deploy_request import HIDE, READ, WAITS, DeployRequest
 
-READY_S = 600.0
-"""How long replicas and hooks may take. Rollouts have the deadlines of their strategies, and may wait for a user."""
+_HOOK_START_S = 600.0
+"""How long the hook of a chart may take to start. Once it runs, only the pipeline's timeout limits it."""
+_SCRIPT_KEYS = ("command", "args", "data", "stringData")
+"""Where manifests and values have scripts, in which ``${BRANCH}`` may be a variable of the container."""
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 
 
-def deploy_files(connection: OutputConnection, order: StackOrder) -> None:
-    """Deploy the stack, and wait until it is healthy. Raises DeployError, ClientError and OSError."""
-    checkout = Checkout(Path(order.checkout))
-    folder = checkout.root / order.config.locate(".")
+def deploy_files(connection: OutputConnection, request: DeployRequest) -> None:
+    """Submit the stack's deploy, and watch it to its end. Raises DeployError, ClientError and OSError."""
+    checkout = Checkout(Path(request.checkout))
+    folder = checkout.root / request.config.locate(".")
     try:
-        _deploy_folder(connection, order, checkout, folder)
+        _deploy_folder(connection, request, checkout, folder)
     finally:
         for path in checkout.list_used(folder):
             click.echo(READ + path)
 
 
-def _deploy_folder(connection: OutputConnection, order: StackOrder, checkout: Checkout, folder: Path) -> None:
-    config = order.config
+def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkout: Checkout, folder: Path) -> None:
+    config = request.config
     checkout.require("path", folder)
     if not folder.is_dir():
         raise InvalidInput(f"path: the repository has no directory {config.path!r}")
@@ -58,28 +62,29 @@ def _deploy_folder(connection: OutputConnection, order: StackOrder, checkout: Ch
         if not file.exists():
             raise InvalidInput(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
     kind = detect_format(checkout, folder, files) if config.format == "auto" else config.format
-    if config.format == "auto" and order.last_format not in (None, kind):
+    if config.format == "auto" and request.last_format not in (None, kind):
         raise InvalidInput(
-            f"the stack was deployed as {order.last_format}, and its folder now looks like {kind}, which would delete"
-            f" its services: bring the files back, or confirm with `hivemind stack deploy {order.stack} --type {kind}`"
+            f"the stack was deployed as {request.last_format}, and its folder now looks like {kind}, which would delete"
+            " its services: bring the files back, or confirm with"
+            f" `hivemind stack deploy {request.stack} --type {kind}`"
         )
     match kind:
         case "compose":
-            pending = _deploy_project(
-                connection, order, checkout, files or _find_compose_files(checkout, folder, order)
-            )
+            files = files or _find_compose_files(checkout, folder, request)
+            submission = _deploy_project(connection, request, checkout, files)
         case "helm":
-            pending = PendingDeploy(_deploy_chart(connection, order, folder, files))
+            submission = _deploy_chart(connection, request, folder, files)
         case _:
-            pending = _deploy_manifests(connection, order, checkout, files or _list_manifests(folder))
-    show_changes(connection, {**pending.answer, "objects": add_deferred(pending.answer)})
+            submission = _deploy_manifests(connection, request, checkout, files or _list_manifests(folder))
+    if submission.response["objects"]:
+        show_changes(connection, submission.merge_deferred())
     click.echo(WAITS)
-    Watch(connection, order.stack, READY_S, is_attended=False).conclude(pending)
+    wait_for_submission(connection, submission, None)
 
 
 def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> str:
     """Return the format of `files`, or else of the folder. Raises InvalidInput and OSError."""
-    if not files and (find_files_in(folder) or "COMPOSE_FILE" in _read_env(checkout, folder, {})):
+    if not files and (find_files_in(folder) or "COMPOSE_FILE" in _read_env(folder, checkout.read, {})):
         return "compose"
     if (folder / "Chart.yaml").exists():
         return "helm"
@@ -95,16 +100,16 @@ def _list_manifests(folder: Path) -> list[Path]:
     return sorted(path for path in folder.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
 
 
-def _read_env(checkout: Checkout, folder: Path, variables: Mapping[str, str]) -> dict[str, str]:
+def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[str, str]) -> dict[str, str]:
     try:
-        return {**read_project_variables(folder, None, checkout.read, variables), **variables}
+        return read_project_variables(folder, None, read, variables)
     except ComposeError as error:
         raise InvalidInput(str(error)) from None
 
 
-def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> list[Path]:
+def _find_compose_files(checkout: Checkout, folder: Path, request: DeployRequest) -> list[Path]:
     """Unlike a command, this never looks further up: the project there is a neighbour."""
-    variables = _read_env(checkout, folder, order.variables)
+    variables = _read_env(folder, checkout.read, request.commit_variables | request.variables) | request.variables
     if given := variables.get("COMPOSE_FILE"):
         return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
     if not (found := find_files_in(folder)):
@@ -112,84 +117,130 @@ def _find_compose_files(checkout: Checkout, folder: Path, order: StackOrder) -> 
     return found
 
 
-def _make_keyring(order: StackOrder) -> Keyring:
+def _make_keyring(request: DeployRequest) -> Keyring:
     def hide(value: str) -> None:
         for line in value.splitlines():
             click.echo(HIDE + line)
 
     advice = f"store the key as a secret, and give --secret-variable {KEY_VARIABLE}=SECRET"
-    return Keyring(lambda: order.age_keys, advice, hide)
+    return Keyring(lambda: request.age_keys, advice, hide)
 
 
 def _deploy_project(
-    connection: OutputConnection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
-) -> PendingDeploy:
+    connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
+) -> Submission:
+    files = [Path(os.path.normpath(file)) for file in files]
+    # Many projects have their own TAG in `.env`, which a variable of the environment would override.
+    variables = {**request.commit_variables, **request.variables}
+    own = _read_env(files[0].parent, lambda path: _make_keyring(request).open(path, checkout.read(path)), variables)
+    of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
-        order.stack,
-        [Path(os.path.normpath(file)) for file in files],
-        order.config.profiles,
+        request.stack,
+        files,
+        request.config.profiles,
         (),
         connection,
         report=print_event,
-        # Without it, `${PWD}/data` would be the directory /data of a node.
-        environment={"PWD": os.getcwd(), **order.variables},
+        # Without PWD, `${PWD}/data` would be the directory /data of a node.
+        environment={"PWD": os.getcwd(), **of_commit, **request.variables},
         read_file=checkout.read,
-        keyring=_make_keyring(order),
+        keyring=_make_keyring(request),
         check=checkout.check_project,
     )
-    command = make_deploy_command(order.stack, order.config.files, order.config.profiles)
-    return deploy_project(connection, project, source, ConflictChoices(command), print_event, prune=True)
+    if (number := _find_own_deploy(connection, request)) is not None:
+        return _resume(request, number)
+    choices = ConflictChoices(make_deploy_command(request.stack, request.config.files, request.config.profiles))
+    return deploy_project(
+        connection,
+        project,
+        source,
+        choices,
+        print_event,
+        mode=DeployMode(),
+        prune=True,
+        build_args=request.commit_variables,
+    )
 
 
 def _deploy_manifests(
-    connection: OutputConnection, order: StackOrder, checkout: Checkout, files: Sequence[Path]
-) -> PendingDeploy:
+    connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
+) -> Submission:
     for file in files:
         checkout.require(str(file), file)
     with limit_files():
-        objects = [fill_in(document, order.variables) for file in files for document in read_documents(str(file))]
+        documents = (document for file in files for document in read_documents(str(file)))
+        objects = [fill_in(document, request.variables, request.commit_variables) for document in documents]
+    if (number := _find_own_deploy(connection, request)) is not None:
+        return _resume(request, number)
 
-    def send(stage: str) -> dict[str, Any]:
-        body = {"objects": objects, "namespace": order.stack, "stage": stage}
+    def send(fields: dict[str, Any]) -> dict[str, Any]:
+        body = {"objects": objects, "namespace": request.stack, **fields}
         return dict(connection.ask(lambda client: client.post("/manifests", body)))
 
-    answer = send("first")
-    for warning in answer["warnings"]:
+    submission = submit(request.stack, send, DeployMode())
+    for warning in submission.response["warnings"]:
         warn(warning)
-    return PendingDeploy(answer, partial(send, "last"))
+    return submission
 
 
 def _deploy_chart(
-    connection: OutputConnection, order: StackOrder, folder: Path, files: Sequence[Path]
-) -> dict[str, Any]:
+    connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path]
+) -> Submission:
     from api.formats.helm.charts.model import overlay_values
-    from hivemind.deploying.charts import describe_decrypted, install_or_upgrade, load_values, make_source
+    from hivemind.deploying.charts import describe_decrypted, find_release, install_or_upgrade, load_values, make_source
     from hivemind.watching.release_progress import follow
 
     values: dict[str, Any] = {}
-    keyring = _make_keyring(order)
+    keyring = _make_keyring(request)
     for file in files:
         with limit_files():
-            values = overlay_values(values, fill_in(load_values(str(file), keyring), order.variables))
-    body = {**make_source(str(folder), {}), "values": values, "timeout": READY_S, "detach": True}
-    answer = install_or_upgrade(connection, order.stack, body | describe_decrypted(keyring), print_event)
-    for warning in answer["warnings"]:
-        warn(warning)
-    if not answer["status"].startswith("pending"):
-        return answer
-    release = follow(connection, order.stack, exits=False)
+            loaded = load_values(str(file), keyring)
+            values = overlay_values(values, fill_in(loaded, request.variables, request.commit_variables))
+    body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_S, "detach": True}
+    release = find_release(connection, request.stack)
+    if release is not None and release["status"].startswith("pending"):
+        # The hooks of an earlier attempt are still running, and must not run twice.
+        release = follow(connection, request.stack, exits=False)
+    if _find_own_deploy(connection, request) is None:
+        response = install_or_upgrade(connection, request.stack, body | describe_decrypted(keyring), print_event)
+        for warning in response["warnings"]:
+            warn(warning)
+        if not response["status"].startswith("pending"):
+            return Submission(request.stack, {**response, "deploy": _find_own_deploy(connection, request)})
+        release = follow(connection, request.stack, exits=False)
     if release is None or release["message"]:
         raise DeployError("the release was deleted meanwhile" if release is None else release["message"])
-    return {**answer, "objects": release["apps"]}
+    return Submission(request.stack, {"objects": release["apps"], "deploy": _find_own_deploy(connection, request)})
 
 
-def fill_in(value: Any, variables: Mapping[str, str]) -> Any:
-    """Return a parsed document with ``${NAME}`` replaced in its texts. Other names stay, for scripts in containers."""
+def _resume(request: DeployRequest, number: int) -> Submission:
+    """Submitting again would repeat the migration, or overwrite a deploy that has superseded this one."""
+    click.echo(f"an earlier attempt of this run has submitted deploy {number}")
+    return Submission(request.stack, {"objects": [], "deploy": number})
+
+
+def _find_own_deploy(connection: OutputConnection, request: DeployRequest) -> int | None:
+    """Return the number of the deploy that this run has submitted; None if it has none, as below feature level 6."""
+    deploys = fetch_all_rows(connection, make_deploys_path(request.stack), "deploys")
+    return next((each["number"] for each in deploys if each["source"]["run_id"] == request.run_id), None)
+
+
+def fill_in(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str] = {}) -> Any:
+    """Return a parsed document with ``${NAME}`` replaced in its texts. Other names stay, for scripts in containers.
+
+    `defaults` are further variables, which the user has not chosen. They are not replaced in scripts.
+    """
+
+    def replace(found: re.Match[str]) -> str:
+        return get_allowance().spend_text(variables.get(found[1], defaults.get(found[1], found[0])))
+
     match value:
         case str():
-            return _VARIABLE.sub(lambda found: get_allowance().spend_text(variables.get(found[1], found[0])), value)
+            return _VARIABLE.sub(replace, value)
         case dict():
-            return {key: fill_in(item, variables) for key, item in value.items()}
+            return {
+                key: fill_in(item, variables, {} if key in _SCRIPT_KEYS else defaults) for key, item in value.items()
+            }
         case list():
-            return [fill_in(item, variables) for item in value]
+            return [fill_in(item, variables, defaults) for item in value]
     return value

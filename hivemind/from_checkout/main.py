@@ -1,4 +1,4 @@
-"""Deploys what the `StackOrder` on standard input describes. The output becomes the log of the run."""
+"""Deploys what the `DeployRequest` on standard input describes. The output becomes the log of the run."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from hivemind.from_checkout.paths import HOME
 from hivemind.interruptible import run_interruptible
 from hivemind.terminal.remarks import Exit, warn_only_once
 from hivemind.terminal.terminal_text import escape_controls
-from runtime.pipelines.stack_order import REASON, TRY_AGAIN, StackOrder
+from runtime.pipelines.deploy_request import REASON, TRY_AGAIN, DeployRequest
 
 T = TypeVar("T")
 _MEMORY_BYTES = 4 * 1024**3
@@ -60,18 +60,18 @@ class LoopbackConnection(Struct, frozen=True):
 
 
 def main() -> None:
-    order = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=StackOrder)
+    request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=DeployRequest)
     resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
     os.environ.clear()
-    os.environ.update(HOME=str(HOME), TMPDIR=order.scratch)
-    confinement.confine(Path(order.checkout), Path(order.scratch), ("127.0.0.1", order.port))
+    os.environ.update(HOME=str(HOME), TMPDIR=request.scratch)
+    confinement.confine(Path(request.checkout), Path(request.scratch), ("127.0.0.1", request.port))
     try:
         with warn_only_once():
-            deploy_files(LoopbackConnection(order.port, order.token, order.stack), order)
+            deploy_files(LoopbackConnection(request.port, request.token, request.stack), request)
     except* (DeployError, ClientError, OSError) as errors:
         error = first_error(errors)
         # The directory has another name in each run, and means nothing to the user.
-        reason = _describe(error).replace(f"{order.checkout}/", "").replace(order.checkout, ".")
+        reason = _describe(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
         click.echo(REASON + escape_controls(" ".join(reason.splitlines())))
         code = TRY_AGAIN if _is_temporary(error) else Exit.GENERAL
     else:

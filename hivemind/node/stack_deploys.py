@@ -7,12 +7,13 @@ another address, or ask for client certificates.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path
 
 import structlog
 import trio
+from consensus.queries.stack_deploys import list_deploys
 
 from api.auth import run_tokens
 from api.auth.run_identity import advise_adoption, identify_run
@@ -25,9 +26,9 @@ from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_only_watched
 from consensus.log.features import OBSERVED_SYNC, OWNERS, WHOLE_DEPLOYS
-from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import DEPLOY, PipelineRun, PipelineRunStatus
+from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.model.pipeline_stack import StackFormat
 from consensus.queries import owners
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -37,9 +38,9 @@ from consensus.store.state import State
 from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.from_checkout.start import COMMAND
 from runtime.backoff import Backoff
+from runtime.pipelines.deploy_request import TRY_AGAIN, DeployRequest
 from runtime.pipelines.progress import Progress
-from runtime.pipelines.stack_order import TRY_AGAIN, StackOrder
-from runtime.pipelines.stack_process import run_order
+from runtime.pipelines.stack_process import run_deploy_process
 from runtime.pipelines.tools import StepFailed
 
 log = structlog.get_logger()
@@ -79,10 +80,14 @@ class StackDeploys:
         pipeline: Pipeline,
         run: PipelineRun,
         checkout: Path,
+        commit_variables: Mapping[str, str],
         progress: Progress,
         is_superseded: Callable[[], Awaitable[bool]],
     ) -> None:
-        """Return when the files in `checkout` are deployed and all apps are healthy. Raises StepFailed and OSError."""
+        """Return when the deploy of the files in `checkout` has succeeded. Raises StepFailed and OSError.
+
+        A repeated attempt gets the deploy that the run has already submitted, so no migration runs twice.
+        """
         config = pipeline.spec.stack_config
         assert config is not None
         await progress.begin(DEPLOY)
@@ -96,20 +101,24 @@ class StackDeploys:
             progress.hide(variables.secret_values)
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             async with listener:
-                order = StackOrder(
+                request = DeployRequest(
                     stack=pipeline.namespace,
                     config=config,
                     checkout=str(await trio.Path(checkout).resolve()),
                     scratch=str(await scratch.resolve()),
                     variables={name: text for name, text in variables.values.items() if name != KEY_VARIABLE},
+                    commit_variables=dict(commit_variables),
+                    run_id=run.id,
                     age_keys=variables.values.get(KEY_VARIABLE, ""),
                     last_format=_find_format(self._fsm.state, pipeline.namespace),
                     port=listener.socket.getsockname()[1],
                     token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
                 )
-                progress.hide([order.token])
+                progress.hide([request.token])
                 give_way = partial(self._give_way, run, progress, is_superseded)
-                code, reason, paths = await run_order(COMMAND, order, listener, self._to_api, progress, give_way)
+                code, reason, paths = await run_deploy_process(
+                    COMMAND, request, listener, self._to_api, progress, give_way
+                )
             if {*paths} != {*pipeline.read_paths} and self._fsm.state.feature_level >= OBSERVED_SYNC:
                 await progress.watch(paths, is_whole=code == 0)
             if code == 0:
@@ -139,25 +148,11 @@ class StackDeploys:
             log.info("pipeline_run_ended_elsewhere", run=run.id, reason=str(refusal))
 
     async def _wait_for_rollouts(self, run: PipelineRun, progress: Progress) -> None:
-        """Wait until no app of the stack is being changed, as by a lost attempt. Paused rollouts wait for a user.
-
-        The rollouts of canceled runs are undone instead, because they may be broken, and take minutes to fail.
-        """
-        index, shown, undone = self._fsm.watch.index, "", set[str]()
-        while True:
-            rollouts = _list_rollouts(self._fsm.state, run.namespace)
-            left = [each for each in rollouts if each.id not in undone and _is_abandoned(self._fsm.state, run, each)]
-            for each in left:
-                undone.add(each.id)
-                try:
-                    await progress.roll_back(each.id)
-                except StepFailed as refusal:
-                    await progress.line(f"{each.id} of an earlier run cannot be rolled back: {refusal}")
-            awaited = [each.id for each in rollouts if each in left or _is_awaited(self._fsm.state, each)]
-            if not awaited:
-                return
-            if min(awaited) != shown:
-                shown = min(awaited)
+        """Wait for the rollouts that would make the cluster refuse a deploy, such as a user's `app update`."""
+        index, shown = self._fsm.watch.index, ""
+        while awaited := min(_list_foreign_rollouts(self._fsm.state, run.namespace), default=""):
+            if awaited != shown:
+                shown = awaited
                 await progress.line(f"waiting for {shown}, which changes the stack now")
             index = await self._fsm.watch.wait_past(index)
 
@@ -169,27 +164,16 @@ def _find_newer_run(state: State, run: PipelineRun) -> PipelineRun | None:
     return next((each for each in newer if each.reason != "schedule"), None)
 
 
-def _list_rollouts(state: State, namespace: str) -> list[Deployment]:
+def _list_foreign_rollouts(state: State, stack: str) -> list[str]:
+    """Return the ids of the rollouts in progress that belong to no stack deploy. Paused ones wait for a user."""
+    changes = (each for row in list_deploys(state, stack) for each in (*row.changes, *(row.rollback_changes or ())))
+    known = {each.deployment_id for each in changes}
     changing = map(state.apps.__getitem__, state.changing_apps)
-    found = (state.find_deployment(app) for app in changing if app.spec.namespace == namespace)
-    return [each for each in found if each is not None and each.status.active]
-
-
-def _is_awaited(state: State, rollout: Deployment) -> bool:
-    return rollout.status is not DeploymentStatus.PAUSED and not is_only_watched(state, rollout)
-
-
-def _is_abandoned(state: State, run: PipelineRun, rollout: Deployment) -> bool:
-    """Return whether a canceled run has begun the rollout, and it is safe to undo: a migration must run to its end."""
-    is_migrating = rollout.one_shot or (rollout.step == 0 and rollout.status is not DeploymentStatus.PAUSED)
-    if is_migrating or rollout.promoted or rollout.reason or rollout.status is DeploymentStatus.ROLLING_BACK:
-        return False
-    return any(
-        each.status is PipelineRunStatus.CANCELED
-        and each.step == DEPLOY
-        and each.steps[-1].begun_at_s <= rollout.created_at_s <= (each.ended_at_s or 0.0)
-        for each in runs_of(state, run.pipeline)
-    )
+    found = (state.find_deployment(app) for app in changing if app.spec.namespace == stack)
+    active = (each for each in found if each is not None and each.status.active and each.id not in known)
+    return [
+        each.id for each in active if each.status is not DeploymentStatus.PAUSED and not is_only_watched(state, each)
+    ]
 
 
 def _find_format(state: State, stack: str) -> StackFormat | None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from consensus.queries.stack_deploys import find_open_deploy
+
 from consensus.apply.pipeline_run import docker_nodes, obstacle, runs_of
 from consensus.commands import AssignPipelineRun, EndPipelineRun
 from consensus.model.app import App
@@ -91,7 +93,11 @@ def _late(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun
     if wall_s < late_at_s:
         return None, late_at_s
     timeout = state.pipelines[run.pipeline].spec.run_config.timeout
-    return _end(run, f"{run.step}: the run was not finished within {timeout}"), _NEVER
+    reason = f"{run.step}: the run was not finished within {timeout}"
+    deploy = find_open_deploy(state, run.namespace)
+    if deploy is not None and deploy.source.run_id == run.id:
+        reason += f"; deploy {deploy.number} continues, and `hivemind stack wait {run.namespace}` watches it"
+    return _end(run, reason), _NEVER
 
 
 def _late_at_s(state: State, run: PipelineRun) -> float:

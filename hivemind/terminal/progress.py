@@ -35,6 +35,10 @@ class Bar:
             self._last_line = line
             self.say(line)
 
+    def move(self, done: int, total: int, description: str) -> None:
+        """Move the bar, and print no line."""
+        self._progress.update(self._task, completed=done, total=total, description=escape_controls(description))
+
     def say(self, line: str) -> None:
         """Print a line above the bar, or on its own without a terminal."""
         self._progress.console.print(escape_controls(line), highlight=False, markup=False, soft_wrap=True)

@@ -1,6 +1,6 @@
 """Waits for deploys and prints their progress, for the command line and for the process of a git run.
 
-A wait that fails prints why, and exits. It needs no running command.
+A wait that fails prints why, and exits or raises. It needs no running command.
 
 app_progress.py         waits for the replicas of an app
 changes.py              shows what a deploy has changed, and waits for it
@@ -8,9 +8,10 @@ connection.py           what a wait needs of its caller
 deployment_progress.py  waits for a deployment and for the replicas that it started, or undoes it
 diagnosis.py            why the containers of an app do not serve
 events.py               prints the progress that the deploy library reports
-outcome.py              waits for a stack deploy, then finishes it or rolls it back
+older_clusters.py       coordinates a stack deploy on a cluster below feature level 6
 polling.py              polls the API until a condition holds
 release_progress.py     waits for the hooks and the apps of a release
 rollout_progress.py     waits for the steps of a deployment, and shows them
 run_progress.py         waits for the run of a job
+stack_progress.py       waits for a stack deploy, and prints its progress and its result
 """

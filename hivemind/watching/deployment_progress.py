@@ -17,7 +17,8 @@ def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeou
     """Wait as `wait_for_rollout` does. Then waits until the app's replicas have proven that they keep running."""
     message = wait_for_rollout(connection, deployment_id, timeout_s)
     done = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
-    name = done["app_name"] if done["namespace"] == DEFAULT else qualified(done["namespace"], done["app_name"])
+    is_own = done["namespace"] in (DEFAULT, connection.namespace)
+    name = done["app_name"] if is_own else qualified(done["namespace"], done["app_name"])
     wait_for_replicas(connection, name, timeout_s)
     return message
 

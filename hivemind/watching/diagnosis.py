@@ -65,6 +65,11 @@ def suggest_correction(reason: str) -> str:
     return f"{next(known, 'correct the cause that is shown above')}, then deploy again"
 
 
+def suggest_remedy(app: str, reason: str, output: str) -> str:
+    """Return the command for a container with this reason and these last lines; empty if there is none."""
+    return _find_remedy(app, _FULL if _FULL in output and _ADVICE not in reason else reason)
+
+
 def _find_remedy(app: str, reason: str) -> str:
     """Return the command for this kind of problem; empty if there is none."""
     if _ADVICE in reason:
@@ -147,7 +152,7 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
         if reason:
             where = f" on {container['node_id']}" if container["node_id"] else ""
             # `app info` prints these texts, so they do not name it as the next command.
-            remedy = _find_remedy(argument, _FULL if _FULL in output and _ADVICE not in reason else reason)
+            remedy = suggest_remedy(argument, reason, output)
             step = f"Next: {remedy}" if remedy else ""
             texts.append(f"\n{container['id']}{where}: {reason}\n{output}{step}".rstrip("\n"))
     return texts

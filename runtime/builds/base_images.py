@@ -7,7 +7,7 @@ ARG and FROM interact".
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from msgspec import Struct
@@ -83,6 +83,29 @@ def _find_frontend(dockerfile: str) -> str:
 def list_needed_images(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> list[str]:
     """Return those of `base_images` that the stage `target` is built from; by default the last stage."""
     stages = _parse_stages(dockerfile, args)
+    images = _trace(stages, target)[1]
+    return [image for image in base_images(dockerfile, args) if image in images]
+
+
+def list_open_arguments(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> set[str]:
+    """Return the ARGs without a default that the stage `target` depends on, or that a FROM line uses."""
+    stages = _parse_stages(dockerfile, args)
+    needed, number = _trace(stages, target)[0], -1
+    used, with_default = set[str](), set[str]()
+    for instruction, rest in _instructions(dockerfile):
+        if instruction == "FROM":
+            number += 1
+            # The builder expands the FROM lines of all stages.
+            used.update(match["braced"] or match["plain"] for match in _VARIABLE.finditer(rest) if not match["sign"])
+        elif instruction == "ARG":
+            declared = [word.partition("=") for word in rest.split()]
+            with_default.update(name for name, equals, _ in declared if equals)
+            used.update(name for name, _, _ in declared if number in needed)
+    return used - with_default
+
+
+def _trace(stages: Sequence[_Stage], target: str) -> tuple[set[int], set[str]]:
+    """Return the numbers of the stages, and the images, that the stage `target` needs."""
     numbers = {stage.name: number for number, stage in enumerate(stages)}
     needed, images = {numbers.get(target.lower() or " ", len(stages) - 1)}, set[str]()
     # Stages refer only to earlier ones.
@@ -93,7 +116,7 @@ def list_needed_images(dockerfile: str, args: Mapping[str, str | None], target: 
                 needed.add(earlier)
             else:
                 images.add(name)
-    return [image for image in base_images(dockerfile, args) if image in images]
+    return needed, images
 
 
 def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapping[str, str]) -> str:

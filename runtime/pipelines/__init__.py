@@ -7,7 +7,7 @@ step_secrets   their variables and files with secrets
 caches      directories that stay between runs
 deploying   begins the deployment
 stack_process   runs the process that deploys a stack
-stack_order   what that process is told
+deploy_request  what that process is told
 progress    the step, the log and the reports of an attempt
 tools       what the runs of a node share
 poller      looks for new commits

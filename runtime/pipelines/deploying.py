@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Protocol
 
@@ -23,6 +23,7 @@ class StackDeployer(Protocol):
         pipeline: Pipeline,
         run: PipelineRun,
         checkout: Path,
+        commit_variables: Mapping[str, str],
         progress: Progress,
         is_superseded: Callable[[], Awaitable[bool]],
     ) -> None:

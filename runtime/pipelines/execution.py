@@ -46,7 +46,7 @@ class Execution:
     async def __call__(self) -> None:
         """Returns when the deployment has begun, or if there is none, when the last step has succeeded.
 
-        The last step of a stack ends when all its apps are healthy.
+        The last step of a stack ends with its stack deploy.
 
         Raises StepFailed.
         """
@@ -148,7 +148,8 @@ class Execution:
         # It differs between clones of one commit, so each run would build the images again and replace their replicas.
         await trio.to_thread.run_sync(lambda: shutil.rmtree(checkout / ".git", ignore_errors=True))
         is_superseded = partial(self._is_superseded, commit)
-        await self._stacks.deploy(self._pipeline, self._run, checkout, self._progress, is_superseded)
+        variables = {name: value for name, value in self._variables(commit).items() if value}
+        await self._stacks.deploy(self._pipeline, self._run, checkout, variables, self._progress, is_superseded)
 
     async def _is_superseded(self, commit: Commit) -> bool:
         """Return whether the repository was seen to have another commit to deploy."""

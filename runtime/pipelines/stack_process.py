@@ -9,13 +9,13 @@ import msgspec
 import trio
 
 from runtime import oom_scores
+from runtime.pipelines.deploy_request import HIDE, READ, REASON, WAITS, DeployRequest
 from runtime.pipelines.progress import Progress
-from runtime.pipelines.stack_order import HIDE, READ, REASON, WAITS, StackOrder
 
 
-async def run_order(
+async def run_deploy_process(
     command: Sequence[str],
-    order: StackOrder,
+    request: DeployRequest,
     listener: trio.SocketListener,
     to_api: trio.abc.SendChannel[trio.SocketStream],
     progress: Progress,
@@ -31,14 +31,14 @@ async def run_order(
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         env={},
-        cwd=order.scratch,
+        cwd=request.scratch,
     )
     assert process.stdin is not None
     assert process.stdout is not None
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_accept, listener, to_api)
-            nursery.start_soon(_send_order, process.stdin, order)
+            nursery.start_soon(_send_request, process.stdin, request)
             reason, paths = await _copy_output(process.stdout, progress, lambda: nursery.start_soon(while_waiting))
             code = await process.wait()
             nursery.cancel_scope.cancel()
@@ -61,10 +61,10 @@ async def _accept(listener: trio.SocketListener, to_api: trio.abc.SendChannel[tr
             raise
 
 
-async def _send_order(stdin: trio.abc.SendStream, order: StackOrder) -> None:
+async def _send_request(stdin: trio.abc.SendStream, request: DeployRequest) -> None:
     async with stdin:
         try:
-            await stdin.send_all(msgspec.msgpack.encode(order))
+            await stdin.send_all(msgspec.msgpack.encode(request))
         except trio.BrokenResourceError:
             return  # The process has ended at its start, and its output says why.
 

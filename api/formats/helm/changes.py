@@ -60,6 +60,7 @@ from api.views.stack import LABEL
 from consensus.encoding.digest import digest_row
 from consensus.model.namespace import short
 from consensus.model.origin import Guard
+from consensus.model.quantity import duration_s
 from consensus.model.secret import Secret
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
@@ -265,12 +266,23 @@ class Change:
             for hook in group:
                 if hook.runs:
                     try:
-                        await wait_for_hook(self._call.deps, self.namespace, hook, self._options.hook_timeout_s)
+                        await wait_for_hook(
+                            self._call.deps,
+                            self.namespace,
+                            hook,
+                            self._options.hook_timeout_s,
+                            self._find_run_timeout_s(),
+                        )
                     except HookFailed:
                         self._succeeded = done
                         raise
             done += group
         return done
+
+    def _find_run_timeout_s(self) -> float:
+        """Return the timeout of the pipeline whose run makes this change, which has no flag for slow hooks; else 0."""
+        pipeline = None if self._call.identity.run is None else find_stack_pipeline(self._call.state, self.namespace)
+        return 0.0 if pipeline is None else duration_s(pipeline.spec.run_config.timeout)
 
     _succeeded: Sequence[Hook] = ()
     """The hooks that had succeeded when one failed."""

@@ -11,6 +11,7 @@ from api.formats.helm.hooks import Hook
 from api.http.errors import Conflict
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
+from consensus.model.task import TaskState
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
@@ -30,11 +31,16 @@ class HookFailed(Exception):
         self.hook = hook
 
 
-async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float) -> None:
-    """Return when the job of the hook has succeeded. Raises HookFailed."""
+async def wait_for_hook(
+    deps: Deps, namespace: str, hook: Hook, timeout_s: float, started_timeout_s: float = 0.0
+) -> None:
+    """Return when the job of the hook has succeeded. Raises HookFailed.
+
+    `started_timeout_s`: a longer limit that applies once a container of the hook has started.
+    """
     replica, run = deps.replica, None
     key = find_or_make_key(map_namespaces(replica.state, "jobs"), namespace, hook.name.lower())
-    with trio.move_on_after(timeout_s):
+    with trio.move_on_after(timeout_s) as limit:
         while True:
             index = replica.watch.index
             runs = replica.state.list_runs(key)
@@ -45,6 +51,9 @@ async def wait_for_hook(deps: Deps, namespace: str, hook: Hook, timeout_s: float
                 return
             if run.status.finished:
                 raise HookFailed(hook, run.message or run.status.value, await _fetch_last_lines(deps, run))
+            tasks = replica.state.list_run_tasks(run)
+            if started_timeout_s > timeout_s and any(task.status.state is TaskState.RUNNING for task in tasks):
+                limit.deadline, timeout_s = limit.deadline + started_timeout_s - timeout_s, started_timeout_s
             await replica.watch.wait_past(index)
     lines = () if run is None else await _fetch_last_lines(deps, run)
     waits = f" ({run.message})" if run is not None and run.message else ""

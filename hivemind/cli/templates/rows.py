@@ -311,13 +311,14 @@ def list_options(
     notes: Callable[[Sequence[Row]], Iterable[str]] = lambda rows: (),
     qualified: bool = False,
     choose_columns: Callable[..., Mapping[str, str]] | None = None,
+    fit_columns: Callable[[Sequence[Row]], Mapping[str, str]] | None = None,
     optional: Collection[str] = (),
 ) -> Callable[[Callable[..., Sequence[Row]]], Callable[..., None]]:
     """Make the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
 
     `columns`, `readable`, `qualified` and `optional` are as in `View`. `notes` are printed below a table on a terminal.
     The function gets a session whose output is that of `Session`. `choose_columns` gets the command's own options,
-    and returns the columns to use in place of `columns`.
+    and returns the columns to use in place of `columns`. `fit_columns` does so from the rows.
     """
 
     def decorate(read: Callable[..., Sequence[Row]]) -> Callable[..., None]:
@@ -352,9 +353,10 @@ def list_options(
             own = session if session.output not in ("wide", "name") else replace(session, output="table")
 
             def write(rows: Sequence[Row]) -> None:
-                view.print(session.output, rows)
+                fitted = view if fit_columns is None else replace(view, columns=fit_columns(rows))
+                fitted.print(session.output, rows)
                 if session.output == "table" and not quiet and template is None and sys.stdout.isatty():
-                    found = view.filter_rows(rows)
+                    found = fitted.filter_rows(rows)
                     for note in (*(() if found else [_explain_empty(session, rows)]), *notes(found)):
                         print_remark(escape_controls(note))
 

@@ -14,7 +14,7 @@ from hivemind.cli.connection.session import Session
 from hivemind.deploying.errors import DeployError
 from hivemind.from_checkout.formats import deploy_files, detect_format, fill_in
 from hivemind.from_checkout.paths import LEADS_OUT, Checkout
-from runtime.pipelines.stack_order import StackOrder
+from runtime.pipelines.deploy_request import DeployRequest
 
 OUTSIDE = {
     "compose.yaml": "services: {base: {image: private}}",
@@ -96,9 +96,9 @@ def lay_out(top: Path, cases) -> Path:
 def try_deploy(root: Path, case: str, **config) -> str:
     """Return the error, or "sent"."""
     config = PipelineStack(path=case, **config)
-    order = StackOrder(stack="shop", config=config, checkout=str(root), scratch="", variables={}, port=0, token="")
+    request = DeployRequest(stack="shop", config=config, checkout=str(root), scratch="", variables={}, port=0, token="")
     try:
-        deploy_files(Offline("", None, "table"), order)
+        deploy_files(Offline("", None, "table"), request)
     except (DeployError, OSError) as error:
         return str(error)
     except Sent:
@@ -168,6 +168,12 @@ def test_the_folders_of_an_included_neighbour_are_no_paths_of_nodes(tmp_path):
 def test_the_format_follows_from_the_files(tmp_path, files, named, expected):
     folder = lay_out(tmp_path, {"shop": files}) / "shop"
     assert detect_format(Checkout(folder), folder, [folder / name for name in named]) == expected
+
+
+def test_the_commit_is_not_filled_into_scripts_and_yields_to_variables():
+    container = {"image": "web:${COMMIT}", "env": [{"value": "${BRANCH}"}], "args": ["git checkout ${COMMIT} ${A}"]}
+    filled = fill_in(container, {"A": "a", "BRANCH": "own"}, {"COMMIT": "abc", "BRANCH": "main"})
+    assert filled == {"image": "web:abc", "env": [{"value": "own"}], "args": ["git checkout ${COMMIT} a"]}
 
 
 def test_a_variable_stays_one_text_and_unknown_ones_stay():

@@ -74,9 +74,10 @@ async def test_lists_show_the_commit_and_the_drift(world: Any, hivemind: Any) ->
     assert ["changed", "app", "web", "replicas"] in lines
     rows = json.loads((await hivemind("stack", "history", "shop", "-o", "json")).stdout)
     assert [(row["commit_hash"][0], row["current"]) for row in rows] == [("a", True), ("b", False), ("a", False)]
+    assert "--manual lists them" in (await hivemind("stack", "history", "shop")).stderr
     assert (await hivemind("stack", "detach", "shop")).exit_code == 0
     assert (await hivemind("stack", "ls")).stdout.split()[:5] == ["NAME", "STATUS", "RUNNING", "APPS", "UPDATED"]
-    assert "follows no repository" in (await hivemind("stack", "history", "shop")).stderr
+    assert (await hivemind("stack", "history", "shop")).stdout.split()[:2] == ["DEPLOY", "STATUS"]
 
 
 @pytest.mark.slow

@@ -69,12 +69,14 @@ class Builder:
         self.dockerfiles[images[0]] = context.read_dockerfile()
         return digest
 
-    def deploy(self, services: Any, *, only: list[str] | None = None, again: bool = False) -> list[str]:
+    def deploy(self, services: Any, *, only: list[str] | None = None, again: bool = False, **args: str) -> list[str]:
         """Return the services that were built, in their order."""
         (self.folder / "compose.yaml").write_text(json.dumps({"services": services}))
         session: Any = SimpleNamespace(run=lambda work: work())
         with ExitStack() as clones:
-            found = builds.list_builds(load([self.folder / "compose.yaml"], name="shop"), clones, print_event, only)
+            found = builds.list_builds(
+                load([self.folder / "compose.yaml"], name="shop"), clones, print_event, only, args
+            )
             pending = list(builds.find_outdated(session, found, again=again))
             builds.build_all(session, pending, print_event)
         return [build.service for build in pending]
@@ -130,6 +132,21 @@ def test_images_follow_their_bases(builder: Builder, app: Any) -> None:
     assert builder.deploy(services, only=["base"], again=True) == ["base"]
     assert builder.deploy(services) == ["app", "top"], "the same files may give another image"
     assert builder.deploy(describe(9), only=["app"]) == ["base", "app"]
+
+
+def test_a_new_commit_outdates_only_the_images_that_ask_for_it(builder: Builder) -> None:
+    stages = "FROM x AS worker\nFROM worker AS web\nARG COMMIT"
+    services = {
+        "plain": inline("FROM x"),
+        "pinned": inline("ARG COMMIT=abc\nFROM x\nARG COMMIT"),
+        "own": inline("FROM x\nARG COMMIT", args={"COMMIT": "abc"}),
+        "worker": inline(stages, target="worker"),
+        "web": inline(stages, target="web"),
+        "based": inline("ARG COMMIT\nFROM x:${COMMIT}"),
+    }
+    assert builder.deploy(services, COMMIT="1") == list(services)
+    assert builder.deploy(services, COMMIT="1") == []
+    assert builder.deploy(services, COMMIT="2") == ["web", "based"]
 
 
 def test_the_order_of_builds(builder: Builder) -> None:

@@ -52,7 +52,7 @@ async def deploy(tmp_path, monkeypatch):
     async def run_script(script):
         monkeypatch.setattr(stack_deploys, "COMMAND", ("/bin/sh", "-c", script))
         deploys = stack_deploys.StackDeploys(world.fsm, lambda namespace, name: SECRETS[name])
-        await deploys.deploy(pipeline, run, tmp_path / "source", progress, is_superseded)
+        await deploys.deploy(pipeline, run, tmp_path / "source", {}, progress, is_superseded)
         return (await logs.read(run_id, 0)).lines
 
     return run_script

@@ -81,7 +81,8 @@ class Stack:
 
     def get(self, path):
         with self.cluster.client(1) as client:
-            return client.get(f"/api{path}", params={"namespace": self.name}).raise_for_status().json()["data"]
+            scope = {} if path.startswith("/stacks") else {"namespace": self.name}
+            return client.get(f"/api{path}", params=scope).raise_for_status().json()["data"]
 
     def count_running(self):
         return {app["name"]: app["running_replicas"] for app in self.get("/apps")["apps"]}
@@ -134,14 +135,16 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
     assert "anonymous volume" in stack.deploy()
     stack.write({**good, "web": service("exit 3")})
     text = stack.deploy(code=1)
-    assert ("the update of web (deployment-" in text, "\nweb: " in text, "anonymous" in text) == (True, True, False), (
-        text
-    )
-    assert "deploy failed: web" in stack.run("stack", "ls")
-    assert "no deploy to take back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
+    assert ("the update of web was rolled back" in text, "\nweb: " in text, "anonymous" in text) == (
+        True,
+        True,
+        False,
+    ), text
+    assert "deploy 2 rolled back: the update of web" in stack.run("stack", "ls")
+    assert "no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
     stack.write(good)
     stack.deploy()
-    assert "deploy failed" not in stack.run("stack", "ls")
+    assert "rolled back" not in stack.run("stack", "ls")
     stack.run("stop", "cache", "-n", stack.name)
     assert "partly_stopped" in stack.run("stack", "ls")
 
@@ -268,8 +271,8 @@ def test_the_alert_ends_when_the_file_is_reverted(stack, action):
     keys = {"deploy": {"update_config": {"failure_action": action, "order": "start-first"}}}
     for script, code in ("tell web; sleep 9999", 0), ("exit 1", 1), ("exit 1", 1), ("tell web; sleep 9999", 0):
         stack.write({"web": service(script, **keys)})
-        stack.deploy(code=code)
-        assert any("rollout-failed" in each for each in stack.list_alerts()) == bool(code)
+        text = stack.deploy(code=code)
+        assert any("rollout-failed" in each for each in stack.list_alerts()) == bool(code), text
     assert STORY == ["web"]
 
 

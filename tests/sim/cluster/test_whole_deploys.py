@@ -81,7 +81,7 @@ def test_a_renamed_service_goes_only_when_its_successor_serves(stack):
     old = {"web": server("web", port=28101, domain="a.test")}
     deploy(stack, old)
     text = deploy(stack, {"front": server("front", is_broken=True, port=28101, domain="a.test")}, code=1)
-    assert ("a typo" in text, "has returned to what it was" in text) == (True, True), text
+    assert ("a typo" in text, "Rolled back stack" in text) == (True, True), text
     assert list_changes(stack, old) == []
     deploy(stack, {"front": server("front", port=28101, domain="a.test")})
     assert all(each & {"web", "front"} for each in TOGETHER[TOGETHER.index({"web"}) :])
@@ -103,7 +103,7 @@ def test_a_return_says_that_a_migration_stays(stack):
 
     deploy(stack, make_services(1, False))
     text = deploy(stack, make_services(2, True), code=1)
-    assert "migrate has run to its end: what it has done, such as a migration, is not taken back" in text
+    assert "migrate has completed: what it has done, such as a migration, is not rolled back" in text
     assert STORY == ["migration 1", "migration 2"]
     assert list_changes(stack, make_services(1, False)) == [("update", "migrate")]
 
@@ -111,7 +111,7 @@ def test_a_return_says_that_a_migration_stays(stack):
 def test_a_rollback_takes_back_the_last_deploy_and_a_second_one_the_rollback(stack):
     old, new = {"web": server("web1"), "old": server("old")}, {"web": server("web2"), "new": server("new")}
     deploy(stack, old)
-    assert "has no deploy to take back" in stack.run("stack", "rollback", stack.name, code=7)
+    assert "has no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=7)
     deploy(stack, new)
     for services in (old, new):
         stack.run("stack", "rollback", stack.name)
@@ -152,7 +152,7 @@ def test_a_return_brings_back_the_versions_of_configs(stack, keeps_worker):
 
     deploy_with("good", 0)
     text = deploy_with("broken", 1, "worker" if keeps_worker else "renamed")
-    assert "has returned to what it was" in text, text
+    assert "Rolled back stack" in text, text
     wait_until(lambda: set(SERVING) == {"web good", "worker good"}, 60, lambda: str(SERVING))
     deploy_with("better", 0)
     wait_until(lambda: set(SERVING) == {"web better", "worker better"}, 60, lambda: str(SERVING))

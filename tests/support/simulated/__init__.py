@@ -8,5 +8,6 @@
 | `engine` | the containers, logs and volumes of one node |
 | `programs` | the Python functions that run in containers |
 | `machines` | installed machines, whose swaps restart the daemons |
+| `pipelines` | runs of git stacks, with a real git server and child process |
 | `apps` | an app whose programs can be counted |
 """

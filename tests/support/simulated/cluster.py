@@ -93,6 +93,11 @@ class SimulatedNode(Node):
         self._stop.set()
         await self._ended.wait()
 
+    async def kill_in_loop(self) -> None:
+        """End the daemon as `kill9` does, from a task of the simulation."""
+        self._scope.cancel()
+        await self._ended.wait()
+
     def signal(self, number: signal.Signals) -> None:
         actions: dict[int, Callable[[], None]] = {signal.SIGTERM: self._stop.set, signal.SIGKILL: self._scope.cancel}
         self.loop.call(actions[number])

@@ -2,6 +2,7 @@
 
 apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 catalog.py   ``hivemind catalog …``: stacks from templates
+deploys.py   ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``
 git.py       the flags and commands for stacks that follow a git repository
 previews.py  ``hivemind stack previews …``: copies of a stack for pull requests
 run.py       ``hivemind stack run``: a command in a new container of a service

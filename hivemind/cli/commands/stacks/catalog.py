@@ -9,22 +9,20 @@ from pathlib import Path
 from typing import Any
 
 import click
-from msgspec.structs import replace
 
+from hivemind.cli.commands.stacks.deploys import add_atomic_option, conclude, explain_lost_response, make_timeout_option
 from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_target_flags
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
 from hivemind.cli.connection.session import Session, details_options, pass_session
-from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.older_nodes import send_with_flag
-from hivemind.deploying.project import PendingDeploy
+from hivemind.deploying.submission import DeployMode, Send, submit
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import print_remark, warn, warn_only_once
 from hivemind.terminal.table import escape_controls
 from hivemind.watching.changes import show_changes
-from hivemind.watching.outcome import Watch, conclude_or_exit
 
 _FETCH_S = 660.0
 """Any request may have to fetch a repository first, for which nodes give git ten minutes."""
@@ -47,6 +45,19 @@ def catalog() -> None:
 def _send(session: Session, method: str, path: str, body: Row | None = None, **params: str | None) -> Row:
     response = session.ask(lambda client: client.request(method, path, body=body, params=params, timeout_s=_FETCH_S))
     return dict(response.data)
+
+
+def _plan(send: Send, body: Row, mode: DeployMode) -> Row:
+    """Return the dry run. An atomic one is not refused because of the rollouts of an earlier deploy."""
+    return submit("", lambda fields: send(body | fields | {"dry_run": True}), mode, has_stages=False).response
+
+
+def _deploy(session: Session, stack: str, send: Send, body: Row, mode: DeployMode, *, has_stages: bool = True) -> Row:
+    """Submit a deploy, and wait for it if `mode` says so. Exits unless it succeeds."""
+    with explain_lost_response(session, stack):
+        submission = submit(stack, lambda fields: send(body | fields), mode, has_stages=has_stages)
+    print_warnings(session.output, submission.response)
+    return conclude(session, submission, mode)
 
 
 def _print(text: str) -> None:
@@ -111,27 +122,28 @@ def ls(session: Session) -> list[Row]:
 @click.option("--retry", is_flag=True, help="Include images that were rolled back.")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
-@click.option("--timeout", type=Seconds(), default=600.0, show_default=True, help="Seconds to wait for each service.")
+@add_atomic_option
+@make_timeout_option(600.0)
 @add_yes_option
 @pass_session
-def upgrade(session: Session, stack: str, retry: bool, dry_run: bool, detach: bool, timeout: float, yes: bool) -> None:
+def upgrade(
+    session: Session, stack: str, retry: bool, dry_run: bool, detach: bool, atomic: bool, timeout: float, yes: bool
+) -> None:
     """Upgrade a stack to the newest images of its tags, and roll it back if a service fails.
 
     Its settings stay as they are. `catalog install` applies a newer template.
     """
     send, body = partial(_send, session, "POST", "/catalog/upgrade"), {"name": stack, "retry": retry}
+    mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
     with warn_only_once():
-        answer = print_warnings(session.output, send(body | {"dry_run": True}))
+        answer = print_warnings(session.output, _plan(send, body, mode))
         for each in answer["images"] if session.output == "table" else ():
             _print(f"{each['service']}: {each['image']} {each['digest'] or 'unknown':.19} -> {each['new_digest']:.19}")
         outcome = "can be upgraded" if answer["images"] else "has nothing to upgrade"
         if answer["images"] and not dry_run:
             confirm("A new version may migrate its data, which a rollback does not undo. Upgrade?", yes=yes)
-            answer = print_warnings(session.output, send(body | {"revision": answer["revision"]}))
+            answer = _deploy(session, stack, send, body | {"revision": answer["revision"]}, mode, has_stages=False)
             outcome = "is being upgraded" if detach else "is upgraded"
-            if not detach:
-                watch = Watch(replace(session, namespace=stack), stack, timeout, is_attended=True)
-                answer = conclude_or_exit(watch, PendingDeploy(answer))
     if session.output == "table":
         _print(f"Stack {stack} {outcome}.")
     else:
@@ -209,7 +221,8 @@ def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
 @add_target_options
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
-@click.option("--timeout", type=Seconds(), default=600.0, show_default=True, help="Seconds to wait for each service.")
+@add_atomic_option
+@make_timeout_option(600.0)
 @add_yes_option
 @pass_session
 def install(
@@ -223,6 +236,7 @@ def install(
     backup_to: str | None,
     dry_run: bool,
     detach: bool,
+    atomic: bool,
     timeout: float,
     yes: bool,
     **target_options: Any,
@@ -241,7 +255,8 @@ def install(
     body |= {"ports": ports} if ports else {}
     body["backups"] = _read_backups(backup_to, target_options)
     send = partial(_send, session, "POST", "/catalog/install")
-    while (plan := send(body | {"dry_run": True}))["missing"]:
+    mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
+    while (plan := _plan(send, body, mode))["missing"]:
         _ask_for(plan["missing"], body, yes=yes)
     with warn_only_once():
         if dry_run or session.output == "table":
@@ -249,11 +264,7 @@ def install(
         if dry_run:
             return
         confirm("Go on?", yes=yes)
-        body["revision"] = plan["revision"]
-        answer = print_warnings(session.output, send(body | {"stage": None if detach else "first"}))
-        if not detach:
-            watch = Watch(replace(session, namespace=plan["name"]), plan["name"], timeout, is_attended=True)
-            answer = conclude_or_exit(watch, PendingDeploy(answer, partial(send, body | {"stage": "last"})))
+        answer = _deploy(session, plan["name"], send, body | {"revision": plan["revision"]}, mode)
     _show_result(session, answer, has_waited=not detach)
 
 

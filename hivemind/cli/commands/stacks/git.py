@@ -15,30 +15,15 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.rows import list_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark, warn
-from hivemind.watching.changes import show_changes, wait_for
+from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _SHORT_HASH = 10
-_ROLLBACK_S = 300.0
-_HISTORY_COLUMNS = {
-    "COMMIT": "commit_hash",
-    "STATUS": "status",
-    "CURRENT": "current",
-    "REASON": "reason",
-    "TEXT": "commit_message",
-    "AUTHOR": "author",
-    "STARTED": "start_time",
-    "RUN": "id",
-    "MESSAGE": "message",
-}
 _OPTIONS = {
     "repository_url": click.option(
         "--repository",
@@ -251,7 +236,13 @@ def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
     if detach or session.output != "table":
         show(session.output, answer)
     if not detach:
-        follow_run(session, answer["name"], answer["run_id"], to_stderr=session.output != "table")
+        stack, run_id = session.namespace, answer["run_id"]
+        with explain_interrupt(
+            f"Stopped watching. Run {run_id} continues: `hivemind pipeline logs {stack}/{stack} {run_id} --follow`"
+            f" resumes watching. `hivemind pipeline cancel {stack}/{stack} {run_id}` cancels the run, and"
+            f" `hivemind stack cancel {stack}` a deploy that it has submitted."
+        ):
+            follow_run(session, answer["name"], run_id, to_stderr=session.output != "table")
 
 
 def summarise_source(stack: dict[str, Any]) -> dict[str, Any]:
@@ -295,44 +286,8 @@ def print_source(source: Mapping[str, Any]) -> None:
     click.echo()
 
 
-@click.command()
-@click.argument("name")
-@list_options(
-    _HISTORY_COLUMNS,
-    readable=lambda row: {
-        **row,
-        "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH],
-        "current": "*" if row["current"] else "",
-        "message": (row["message"] or "").partition("\n")[0],
-    },
-)
-def history(session: Session, name: str) -> list[dict[str, Any]]:
-    """List the deploys of a stack from its repository, newest first."""
-    if session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")).get("source") is None:
-        raise click.ClickException(f"stack {name!r} follows no repository; `hivemind app history` shows one service")
-    runs = fetch_all_rows(replace(session, namespace=name), f"/cicd/pipelines/{path_part(name)}/runs", "runs")
-    current = next((run for run in runs if run["status"] == "success"), None)
-    return [{**run, "current": run is current} for run in runs]
-
-
-@click.command()
-@click.argument("name")
-@click.argument("commit", required=False)
-@click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
-@pass_session
-def rollback(session: Session, name: str, commit: str | None, detach: bool) -> None:
-    """Take back the last deploy of a stack. A second rollback undoes the first, and the data in volumes stays.
-
-    A stack from a repository deploys an earlier COMMIT again, by default the one before. It stays until the next push.
-    """
-    if commit is None and session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")).get("source") is None:
-        answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/revert"))
-        for text in answer["warnings"]:
-            warn(text)
-        for change in () if detach else answer["objects"]:
-            wait_for(replace(session, namespace=name), change, _ROLLBACK_S)
-        show_changes(session, answer)
-        return
+def roll_back_to_commit(session: Session, name: str, commit: str | None, *, detach: bool) -> None:
+    """Deploy an earlier commit again, by default the previous one."""
     body = {"commit": commit} if commit else {}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
     _report(replace(session, namespace=name), answer, detach=detach)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.stacks import git
+from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import run
 from hivemind.cli.connection.session import Session, details_options, pass_session
@@ -24,12 +24,13 @@ from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_com
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import read_project
+from hivemind.deploying.submission import DeployMode
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.remarks import print_remark, warn
 from hivemind.terminal.survival import print_survival
+from hivemind.terminal.terminal_text import escape_controls
 from hivemind.watching.changes import show_changes, wait_for
 from hivemind.watching.events import print_event
-from hivemind.watching.outcome import Watch, conclude_or_exit
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -56,7 +57,8 @@ _APP_COLUMNS = {
 def _summarise(row: dict[str, Any]) -> dict[str, Any]:
     """Services that were rolled back run, but the stack is not what was asked for."""
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
-    return {**git.summarise_source(row), "problem": "; ".join(filter(None, (row.get("message"), failed))) or None}
+    problems = (row.get("message"), deploys.describe_deploy(row) or failed)
+    return {**git.summarise_source(row), "problem": "; ".join(filter(None, problems)) or None}
 
 
 @click.group()
@@ -112,10 +114,11 @@ _add_project_options = combine_options(_OPTIONS)
     help="Where containers may have changed this file or folder, replace theirs by yours (repeatable).",
 )
 @click.option("--keep", multiple=True, type=_FILE, help="The same, but keep theirs (repeatable).")
-@click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait. Without --atomic, apply all changes at once.")
+@deploys.add_atomic_option
 # The cluster has the logins for all nodes.
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False)
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each service.")
+@deploys.make_timeout_option()
 @git.add_source_options
 @pass_session
 def deploy(
@@ -134,10 +137,13 @@ def deploy(
     overwrite: Sequence[Path],
     keep: Sequence[Path],
     detach: bool,
+    atomic: bool,
     timeout: float,
     **source_options: Any,
 ) -> None:
     """Deploy a compose project, or update it. NAME is by default that of the project.
+
+    The cluster finishes the deploy or rolls it back, even if this command is interrupted.
 
     With --repository, the cluster deploys the compose file, manifests or chart in a git repository, now and after each
     push. The flags after --repository change single settings of such a stack, and deploy it again.
@@ -153,24 +159,28 @@ def deploy(
     project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
-    pending = deploy_project(
-        session,
-        project,
-        source,
-        ConflictChoices(make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep),
-        print_event,
-        whole=whole,
-        prune=prune,
-        pull=pull == "always",
-        build=build,
-        force_recreate=force_recreate,
-        in_stages=not detach,
+    choices = ConflictChoices(
+        make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep
     )
-    watch = Watch(replace(session, namespace=project.name), project.name, timeout, is_attended=True)
-    show_changes(session, pending.answer if detach else conclude_or_exit(watch, pending))
+    mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
+    with deploys.explain_lost_response(session, project.name):
+        submission = deploy_project(
+            session,
+            project,
+            source,
+            choices,
+            print_event,
+            mode=mode,
+            whole=whole,
+            prune=prune,
+            pull=pull == "always",
+            build=build,
+            force_recreate=force_recreate,
+        )
+    show_changes(session, deploys.conclude(session, submission, mode))
 
 
-for command in (run, previews, git.history, git.rollback, git.detach):
+for command in (run, previews, deploys.wait, deploys.cancel, deploys.history, deploys.rollback, git.detach):
     stack.add_command(command)
 
 
@@ -270,6 +280,8 @@ def info(session: Session, name: str | None) -> None:
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
     if session.output == "table" and answer.get("source"):
         git.print_source(answer["source"])
+    if session.output == "table" and (deploy := deploys.describe_deploy(answer)):
+        print_remark(escape_controls(deploy))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
 
 

@@ -15,16 +15,17 @@ READ = "\x1f"
 HIDE = "\x1c"
 """Begins each line of the output with a decrypted value, which the log must not show."""
 WAITS = "\x1d"
-"""The line of the output after which the deploy waits for its apps. Ending it then does no harm."""
+"""The line of the output after which the deploy only watches. Ending the process then does no harm."""
 
 
-class StackOrder(Struct, frozen=True, kw_only=True):
+class DeployRequest(Struct, frozen=True, kw_only=True):
     """The standard input of the process, as msgpack.
 
     Attributes:
         checkout: the absolute path of the repository's files, without links.
         scratch: an empty directory, the only one in which the process may write.
         variables: for the files, with the values of secrets.
+        commit_variables: COMMIT, BRANCH and TAG, as far as the commit has them. All other variables override them.
         age_keys: for the files that SOPS has encrypted. Files cannot read them as a variable.
         last_format: of the deploy that has made the stack's apps; None if there are none.
         port: of the API, at 127.0.0.1.
@@ -36,6 +37,8 @@ class StackOrder(Struct, frozen=True, kw_only=True):
     checkout: str
     scratch: str
     variables: dict[str, str]
+    commit_variables: dict[str, str] = {}
+    run_id: str = ""
     age_keys: str = ""
     last_format: StackFormat | None = None
     port: int

@@ -1,0 +1,294 @@
+"""``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``: the deploys of a stack."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.stacks import git
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.client.address import path_part
+from hivemind.client.errors import ServerUnreachable
+from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.stack_deploy import make_deploys_path
+from hivemind.deploying.submission import DeployMode, Response, Submission
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark, warn
+from hivemind.watching.changes import show_changes
+
+_SHORT_HASH = 10
+_NAMED_CHANGES = 4
+_COLUMNS = {
+    "DEPLOY": "number",
+    "STATUS": "status",
+    "CURRENT": "current",
+    "AUTHOR": "author",
+    "STARTED": "created_at",
+    "SOURCE": "origin",
+    "CHANGES": "summary",
+    "MESSAGE": "message",
+}
+_GIT_COLUMNS = {
+    "COMMIT": "commit_hash",
+    "STATUS": "status",
+    "CURRENT": "current",
+    "REASON": "reason",
+    "TEXT": "commit_message",
+    "AUTHOR": "author",
+    "STARTED": "start_time",
+    "RUN": "id",
+    "MESSAGE": "message",
+    "DEPLOY": "deploy",
+    "CHANGES": "summary",
+}
+_RUN_STATUSES = {"succeeded": "success", "rolled_back": "failed", "failed": "failed", "superseded": "canceled"}
+"""The final status of a deploy → that of a run."""
+
+add_atomic_option = click.option(
+    "--atomic",
+    is_flag=True,
+    help="With --detach: keep old services until the new ones serve, and roll back on failure.",
+)
+_add_number_option = click.option(
+    "--deploy", "number", type=click.IntRange(min=1), metavar="N", help="Number of the deploy (default: the newest)."
+)
+
+
+def make_timeout_option(default_s: float = 300.0) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    text = "Stop waiting after this time without progress. The deploy continues."
+    return click.option("--timeout", type=Seconds(), default=default_s, show_default=True, help=text)
+
+
+@contextmanager
+def explain_lost_response(session: Session, stack: str) -> Iterator[None]:
+    """Say that a deploy may have been accepted if the block, which submits it, is interrupted or disconnected."""
+    try:
+        yield
+    except (KeyboardInterrupt, ServerUnreachable) as error:
+        if isinstance(error, ServerUnreachable) and error.refused and not _has_had_contact(session):
+            raise
+        print_remark(
+            f"If the cluster has accepted the deploy, it continues: `hivemind stack history {stack}` shows that,"
+            f" `hivemind stack wait {stack}` watches it, and `hivemind stack cancel {stack}` cancels it."
+        )
+        raise
+
+
+def _has_had_contact(session: Session) -> bool:
+    return any(continuity.server is not None for _, continuity in session.contacts.values())
+
+
+def conclude(session: Session, submission: Submission, mode: DeployMode) -> Response:
+    """Wait for a deploy if `mode` says so, and return the response to print. Exits unless the deploy succeeds."""
+    if not mode.watched:
+        if mode.atomic:
+            command = f"hivemind stack wait {submission.stack} --deploy {submission.number}"
+            print_remark(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
+        return submission.merge_deferred() if session.output == "table" else submission.response
+    # Slow to import, and most commands for stacks do not wait.
+    from hivemind.watching.stack_progress import exit_on_failure, wait_for_submission
+
+    with exit_on_failure():
+        wait_for_submission(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
+    return submission.merge_deferred()
+
+
+def describe_deploy(stack: Mapping[str, Any]) -> str | None:
+    """Return a line about the newest deploy of a stack's row if it is unfinished or has failed."""
+    deploy = stack.get("last_deploy")
+    if deploy is None or deploy["status"] == "succeeded":
+        return None
+    return ": ".join(
+        filter(None, (f"deploy {deploy['number']} {deploy['status'].replace('_', ' ')}", deploy["message"]))
+    )
+
+
+def _fetch_stack(session: Session, name: str) -> dict[str, Any]:
+    return dict(session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")))
+
+
+def _find_newest(session: Session, name: str) -> int:
+    """Return the number of a stack's newest deploy. Raises click.ClickException if it has none."""
+    if (deploy := _fetch_stack(session, name).get("last_deploy")) is None:
+        raise _refuse_without_deploys(name)
+    return int(deploy["number"])
+
+
+def _refuse_without_deploys(name: str) -> click.ClickException:
+    return click.ClickException(
+        f"stack {name!r} has no recorded deploys: they are recorded once all nodes run version 0.6.0. For a single"
+        f" service, use `hivemind app history`, `hivemind wait` or `hivemind app rollback`, with -n {name}"
+    )
+
+
+def _show_deploy(session: Session, name: str, number: int) -> None:
+    """Print a deploy for programs. People have read its result."""
+    if session.output != "table":
+        show(session.output, session.ask(lambda client: client.get(make_deploys_path(name, number))))
+
+
+@click.command()
+@click.argument("name", required=False)
+@_add_number_option
+@make_timeout_option()
+@pass_session
+def wait(session: Session, name: str | None, number: int | None, timeout: float) -> None:
+    """Watch a deploy until it ends, and exit 0 if it has succeeded.
+
+    NAME is by default that of the compose file here.
+    """
+    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, require_success
+
+    name = resolve_stack(name or ".")
+    own, number = session.in_namespace(name), number or _find_newest(session, name)
+    with exit_on_failure():
+        deploy = follow_deploy(own, name, number, timeout)
+        _show_deploy(session, name, number)
+        require_success(name, deploy)
+
+
+@click.command()
+@click.argument("name", required=False)
+@_add_number_option
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the rollback.")
+@make_timeout_option()
+@pass_session
+def cancel(session: Session, name: str | None, number: int | None, detach: bool, timeout: float) -> None:
+    """Cancel an unfinished deploy, and roll the stack back. A running migration finishes first.
+
+    A first deploy, and one with --detach but without --atomic, is not rolled back. NAME is by default that of the
+    compose file here.
+    """
+    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, require_success
+
+    name = resolve_stack(name or ".")
+    own, number = session.in_namespace(name), number or _find_newest(session, name)
+    canceled = session.ask(lambda client: client.post(f"{make_deploys_path(name, number)}/cancel"))
+    if canceled["status"] == "failed":
+        print_remark(f"Deploy {number} of stack {name} has ended without a rollback: {canceled['message']}")
+    elif detach:
+        print_remark(f"Canceled deploy {number}. `hivemind stack wait {name} --deploy {number}` watches the rollback.")
+    else:
+        with exit_on_failure():
+            if (deploy := follow_deploy(own, name, number, timeout)).status != "rolled_back":
+                require_success(name, deploy)
+        print_remark(f"Rolled back stack {name} to the previous deploy.")
+    _show_deploy(session, name, number)
+
+
+def _summarise_changes(changes: Sequence[Row]) -> str:
+    """Return a text such as ``update web (image, env), delete cron``."""
+
+    def describe(change: Row) -> str:
+        name = change["name"] if change["kind"] in ("app", "job") else f"{change['kind']} {change['name']}"
+        return f"{change['change']} {name}" + (f" ({', '.join(change['fields'])})" if change["fields"] else "")
+
+    texts = [describe(each) for each in changes if each["change"] != "none"]
+    more = f" and {len(texts) - _NAMED_CHANGES} more" if len(texts) > _NAMED_CHANGES else ""
+    return ", ".join(texts[:_NAMED_CHANGES]) + more
+
+
+def _describe_source(source: Row) -> str:
+    if source["kind"] == "rollback":
+        return f"rollback to {source['rollback_to']}" if source["rollback_to"] else "rollback"
+    return " ".join(filter(None, (source["kind"], source["template"], (source["commit"] or "")[:_SHORT_HASH])))
+
+
+def _make_readable(row: Row) -> Row:
+    texts = {"origin": _describe_source(row["source"])} if "source" in row else {}
+    if "commit_hash" in row:
+        texts["commit_hash"] = (row["commit_hash"] or "")[:_SHORT_HASH]
+    texts |= {"current": "*" if row["current"] else "", "message": (row["message"] or "").partition("\n")[0]}
+    return {**row, **texts, "summary": _summarise_changes(row["changes"])}
+
+
+def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row]) -> list[Row]:
+    """Return the runs of a git stack with the numbers and changes of their deploys, and its other deploys as runs."""
+    by_run = {each["source"]["run_id"]: each for each in reversed(deploys)}
+    rows = [
+        {
+            **run,
+            "deploy": by_run.get(run["id"], {}).get("number"),
+            "changes": by_run.get(run["id"], {}).get("changes", []),
+        }
+        for run in runs
+    ]
+    blank = dict.fromkeys([*_GIT_COLUMNS.values(), *(runs[0] if runs else ())])
+    del blank["summary"]
+    for deploy in (each for each in deploys if each["source"]["run_id"] is None):
+        row = blank | {key: deploy[key] for key in ("author", "message", "changes")}
+        row |= {"start_time": deploy["created_at"], "end_time": deploy["finished_at"], "deploy": deploy["number"]}
+        row |= {"status": _RUN_STATUSES.get(deploy["status"], "running"), "reason": _describe_source(deploy["source"])}
+        rows.insert(sum(each["start_time"] >= row["start_time"] for each in rows), row)
+    current = next((row for row in rows if row["status"] == "success"), None)
+    return [{**row, "current": row is current} for row in rows]
+
+
+@click.command()
+@click.argument("name", required=False)
+@click.option("--manual", is_flag=True, help="For a stack from a repository: also list the deploys that no run made.")
+@list_options(
+    _COLUMNS,
+    readable=_make_readable,
+    fit_columns=lambda rows: _GIT_COLUMNS if rows and "commit_hash" in rows[0] else _COLUMNS,
+)
+def history(session: Session, name: str | None, manual: bool) -> list[Row]:
+    """List the deploys of a stack, newest first: who, when, what changed, and the result.
+
+    A stack from a repository lists its runs, also those that failed before they deployed. NAME is by default that of the
+    compose file here.
+    """
+    name = resolve_stack(name or ".")
+    own, stack = session.in_namespace(name), _fetch_stack(session, name)
+    deploys = fetch_all_rows(own, make_deploys_path(name), "deploys") if stack.get("last_deploy") else []
+    if stack.get("source") is not None:
+        # Scripts expect runs in this list.
+        of_runs = [each for each in deploys if each["source"]["run_id"] is not None]
+        if not manual and len(of_runs) < len(deploys) and session.output == "table":
+            print_remark("note: the stack also has deploys that no run made; --manual lists them")
+        deploys = deploys if manual else of_runs
+        return _merge_runs(fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys)
+    if not deploys:
+        raise _refuse_without_deploys(name)
+    return deploys
+
+
+@click.command()
+@click.argument("name")
+@click.argument("commit", required=False)
+@click.option("--to", "number", type=click.IntRange(min=1), metavar="N", help="Restore this deploy of `stack history`.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
+@make_timeout_option()
+@pass_session
+def rollback(session: Session, name: str, commit: str | None, number: int | None, detach: bool, timeout: float) -> None:
+    """Roll a stack back to its previous deploy, or to an earlier one. The data in volumes stays.
+
+    A second rollback undoes the first. A stack from a repository deploys an earlier COMMIT again, by default the one
+    before. It stays until the next push.
+    """
+    if commit is not None and number is not None:
+        raise click.UsageError("give either COMMIT or --to")
+    stack = {} if commit is not None else _fetch_stack(session, name)
+    if number is not None and stack.get("last_deploy") is None:
+        raise _refuse_without_deploys(name)
+    if number is not None and stack.get("source") is not None:
+        commit = session.ask(lambda client: client.get(make_deploys_path(name, number)))["source"]["commit"]
+    if commit is not None or (number is None and stack.get("source") is not None):
+        git.roll_back_to_commit(session, name, commit, detach=detach)
+        return
+    path, body = f"/stacks/{path_part(name)}/revert", None
+    if number is not None:
+        path, body = f"{make_deploys_path(name, number)}/redeploy", {"timeout": timeout}
+    with explain_lost_response(session, name):
+        response = session.ask(lambda client: client.post(path, body))
+    for text in response["warnings"]:
+        warn(text)
+    mode = DeployMode(atomic=number is not None, watched=not detach, timeout_s=timeout)
+    show_changes(session, conclude(session, Submission(name, response), mode))

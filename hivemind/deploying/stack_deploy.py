@@ -1,0 +1,70 @@
+"""A stack deploy as the API reports it, with the fields that a client acts on."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from hivemind.client.address import path_part
+
+
+class ObjectChange(Struct, frozen=True, kw_only=True):
+    kind: str
+    name: str
+    change: str
+
+
+class ServiceProgress(Struct, frozen=True, kw_only=True):
+    """An app or job that the deploy waits for. `state` is waiting, paused, ready or failed."""
+
+    kind: str
+    name: str
+    state: str
+    ready: int
+    wanted: int
+    message: str
+    deployment_id: str | None = None
+
+
+class FailedReplica(Struct, frozen=True, kw_only=True):
+    """A container that has failed. `logs` has its last lines."""
+
+    container_id: str
+    node_id: str
+    message: str
+    logs: str = ""
+
+
+class DeployFailure(Struct, frozen=True, kw_only=True):
+    name: str
+    message: str
+    deployment_id: str | None = None
+    failed_replicas: tuple[FailedReplica, ...] = ()
+
+
+class StackDeploy(Struct, frozen=True, kw_only=True):
+    """The state of a deploy. `message` says what it waits for, or why it has failed.
+
+    `current`: whether it is the newest one that has succeeded.
+    """
+
+    number: int
+    status: str
+    is_final: bool
+    current: bool = False
+    message: str = ""
+    warnings: tuple[str, ...] = ()
+    superseded_by: int | None = None
+    changes: tuple[ObjectChange, ...] = ()
+    rollback_changes: tuple[ObjectChange, ...] = ()
+    services: tuple[ServiceProgress, ...] = ()
+    failures: tuple[DeployFailure, ...] = ()
+
+    @property
+    def paused(self) -> list[ServiceProgress]:
+        """The services whose rollouts wait for a user."""
+        return [each for each in self.services if each.state == "paused"]
+
+
+def make_deploys_path(stack: str, number: int | None = None) -> str:
+    """Return the path of a stack's deploys, or of one of them."""
+    return f"/stacks/{path_part(stack)}/deploys" + ("" if number is None else f"/{number}")

@@ -1,0 +1,98 @@
+"""Submits a stack deploy in one request. The cluster then finishes it or rolls it back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec import Struct
+
+from hivemind.client.errors import ApiError
+from hivemind.deploying.errors import DeployError
+from hivemind.deploying.older_nodes import lacks_stack_deploys
+
+Response = dict[str, Any]
+Send = Callable[[dict[str, Any]], Response]
+"""Sends the request of a deploy with these further fields. Raises ClientError."""
+
+
+class DeployMode(Struct, frozen=True, kw_only=True):
+    """How a deploy is applied.
+
+    Attributes:
+        atomic: whether old services stay until the new ones serve, and a failure rolls the stack back. Otherwise all
+            changes are applied at once.
+        watched: whether the caller waits for the result. Below feature level 6, only then can a deploy be atomic.
+        timeout_s: how long the user is prepared to wait for a service. It extends the default progress deadline.
+    """
+
+    atomic: bool = True
+    watched: bool = True
+    timeout_s: float | None = None
+
+    @classmethod
+    def from_flags(cls, *, detach: bool, atomic: bool, timeout_s: float) -> DeployMode:
+        """Return the mode for ``--detach``, ``--atomic`` and ``--timeout``."""
+        return cls(atomic=atomic or not detach, watched=not detach, timeout_s=timeout_s)
+
+
+class Submission(Struct, frozen=True):
+    """A deploy that the cluster has accepted.
+
+    Attributes:
+        response: as the API has sent it.
+        finish: below feature level 6, sends the last stage.
+    """
+
+    stack: str
+    response: Response
+    finish: Callable[[], Response] | None = None
+
+    @property
+    def number(self) -> int | None:
+        """The number of the deploy; None below feature level 6, or if there was nothing to do."""
+        number: int | None = self.response.get("deploy")
+        return number
+
+    def list_kept_edits(self) -> list[str]:
+        """Return a warning for each volume whose edits a rollback does not undo."""
+        volumes = (each for each in self.response["objects"] if (each["kind"], each["change"]) == ("volume", "update"))
+        return [f"volume {each['name']} keeps the files and settings that this deploy has given it" for each in volumes]
+
+    def merge_deferred(self) -> Response:
+        """Return the response with the deferred changes among its objects."""
+        if not self.response.get("deferred"):
+            return self.response
+        objects = {(each["kind"], each["name"]): each for each in self.response["objects"]}
+        for each in self.response["deferred"]:
+            if (key := (each["kind"], each["name"])) not in objects or objects[key]["change"] == "none":
+                objects[key] = each
+        return {**self.response, "objects": list(objects.values()), "deferred": []}
+
+
+def submit(
+    stack: str, send: Send, mode: DeployMode, *, restart: Sequence[str] = (), has_stages: bool = True
+) -> Submission:
+    """Submit a deploy. Raises ClientError, and DeployError if the cluster is too old for `mode`.
+
+    Args:
+        restart: the services that get new containers even if they are unchanged. Older clusters do not restart them.
+        has_stages: whether the request takes the field `stage`, which older clusters need in place of `atomic`.
+    """
+    fields: dict[str, Any] = {"restart": list(restart)} if restart else {}
+    if mode.atomic:
+        fields |= {"atomic": True} | ({"timeout": mode.timeout_s} if mode.timeout_s else {})
+    try:
+        return Submission(stack, send(fields))
+    except ApiError as error:
+        if not (fields and lacks_stack_deploys(error)):
+            raise
+    if mode.atomic and not mode.watched:
+        raise DeployError(
+            "--atomic without waiting needs version 0.6.0 on all nodes. Nothing was deployed: run `hivemind cluster"
+            " upgrade` first, or leave out --detach"
+        )
+    if not (mode.atomic and has_stages):
+        return Submission(stack, send({}))
+    return Submission(stack, send({"stage": "first"}), partial(send, {"stage": "last"}))

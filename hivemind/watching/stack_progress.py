@@ -1,0 +1,234 @@
+"""Waits for a stack deploy, and prints its progress and its result."""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+from hivemind.client.errors import ApiError, ClientError, ServerUnreachable
+from hivemind.deploying.errors import DeployError
+from hivemind.deploying.stack_deploy import DeployFailure, FailedReplica, StackDeploy
+from hivemind.deploying.submission import Submission
+from hivemind.deploying.watch import watch_deploy
+from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.diagnosis import explain, suggest_correction, suggest_remedy
+from hivemind.watching.events import print_event
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_STAGES = {
+    "queued": "queued",
+    "finishing": "removing old services, and moving their ports and domains",
+    "rolling_back": "rolling back",
+}
+_MOST_EXPLAINED = 3
+"""Services whose containers are explained after a timeout. The others mostly wait for these."""
+
+
+class DeployUnsuccessful(DeployError):
+    """A deploy has failed, was superseded, or has not ended. The details have been printed."""
+
+    def __init__(self, reason: str, exit_code: Exit = Exit.GENERAL) -> None:
+        super().__init__(reason)
+        self.exit_code = exit_code
+
+
+def wait_for_submission(connection: OutputConnection, submission: Submission, timeout_s: float | None) -> None:
+    """Return when the deploy has succeeded. Raises DeployUnsuccessful and ClientError.
+
+    `timeout_s` is the longest wait without progress; None for a push, which only the cluster's deadlines limit.
+    """
+    own = connection.in_namespace(submission.stack)
+    if submission.number is not None:
+        limit_s = math.inf if timeout_s is None else timeout_s
+        deploy = follow_deploy(own, submission.stack, submission.number, limit_s)
+        require_success(submission.stack, deploy, submission.list_kept_edits())
+        return
+    from hivemind.watching.older_clusters import StagedDeploy
+
+    try:
+        StagedDeploy(own, submission, timeout_s).finish()
+    except DeployError as error:
+        raise DeployUnsuccessful(str(error)) from None
+
+
+@contextmanager
+def exit_on_failure() -> Iterator[None]:
+    """Exit with the code of a DeployUnsuccessful."""
+    try:
+        yield
+    except DeployUnsuccessful as failure:
+        sys.exit(failure.exit_code)
+
+
+def describe_next_steps(stack: str, number: int) -> str:
+    """Return how to resume the wait for an open deploy, and how to cancel it."""
+    return (
+        f"Deploy {number} continues in the cluster. `hivemind stack wait {stack} --deploy {number}` resumes watching,"
+        f" and `hivemind stack cancel {stack} --deploy {number}` cancels it."
+    )
+
+
+def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout_s: float) -> StackDeploy:
+    """Print the progress of a deploy, and return it when it has ended. `connection` is in the stack's namespace.
+
+    Raises DeployUnsuccessful if it is paused or makes no progress for `timeout_s`, and ClientError.
+    """
+    next_steps = describe_next_steps(stack, number)
+    with explain_interrupt(f"Stopped watching. {next_steps}"):
+        try:
+            with show_bar(f"deploy {number}: starting") as bar:
+                printer = _ProgressPrinter(bar)
+                watch = partial(watch_deploy, on_change=printer.print, report=print_event)
+                deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
+                apps = connection.ask(partial(_fetch_apps, deploy)) if deploy.current else []
+                for app in apps:
+                    printer.print_app(app)
+        except ClientError as error:
+            if not (isinstance(error, ApiError) and error.status == 404):
+                print_remark(f"Stopped watching. {next_steps}")
+            raise
+        # The cluster learns the volumes of an image only when it runs.
+        for app in apps if connection.output == "table" else ():
+            for text in app.get("warnings", ()) if app["replicas"] else ():
+                warn(text)
+        if deploy.is_final:
+            return deploy
+        try:
+            reason = _explain_pause(connection, deploy) if deploy.paused else _explain_timeout(connection, deploy)
+        finally:
+            print_remark(next_steps)
+    raise DeployUnsuccessful(reason)
+
+
+def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] = ()) -> None:
+    """Print the result of a deploy that has ended. Raises DeployUnsuccessful unless it has succeeded.
+
+    `kept_edits`: warnings for the case of a rollback.
+    """
+    subject = f"deploy {deploy.number} of stack {stack}"
+    if deploy.status == "succeeded":
+        click.echo(f"Deploy {deploy.number} of stack {stack} succeeded.", err=True)
+        return
+    if deploy.status == "superseded":
+        reason = f"{subject} was {deploy.message}"
+        click.echo(f"hivemind: {reason}. `hivemind stack wait {stack}` watches the newest deploy.", err=True)
+        raise DeployUnsuccessful(reason, Exit.CONFLICT)
+    click.echo(f"hivemind: {subject} failed: {deploy.message}", err=True)
+    # Each service that waits for a failed migration names the same replica.
+    _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
+    if advice := _suggest_next_step(stack, deploy):
+        click.echo(f"Next: {advice}", err=True)
+    if deploy.status == "rolled_back":
+        for text in kept_edits:
+            warn(text)
+        click.echo(f"Rolled back stack {stack} to the previous deploy.", err=True)
+    raise DeployUnsuccessful(deploy.message)
+
+
+class _ProgressPrinter:
+    """Prints a line for each change of a service, or on a terminal a bar for the first one that is not ready."""
+
+    def __init__(self, bar: Bar) -> None:
+        self._bar = bar
+        self._stage = ""
+        self._services: dict[tuple[str, str], tuple[int, int, str]] = {}
+
+    def print(self, deploy: StackDeploy) -> None:
+        stage = _STAGES.get(deploy.status, "")
+        # While the deploy waits for its services, their lines say so. Otherwise the message has the reason.
+        if deploy.message and not deploy.is_final and all(each.state == "ready" for each in deploy.services):
+            stage = ": ".join(filter(None, (stage, deploy.message)))
+        if stage and not self._stage.startswith(stage):
+            self._stage = stage
+            self._bar.say(f"deploy {deploy.number}: {stage}")
+        for service in deploy.services:
+            self._update(
+                service.kind,
+                service.name,
+                service.ready,
+                service.wanted,
+                service.message,
+                has_counts=service.state == "waiting" and service.deployment_id is not None,
+            )
+        if waiting := next((each for each in deploy.services if each.state != "ready"), None):
+            self._bar.move(*self._services[waiting.kind, waiting.name])
+        for text in deploy.warnings:
+            warn(text)
+
+    def print_app(self, app: dict[str, Any]) -> None:
+        """Print the last line of an app. A deploy that has ended no longer reports its services."""
+        is_completed = app["status"] == "completed"
+        ready = app["replicas"] if is_completed else app["running_replicas"]
+        word = app["status"] if app["replicas"] else "stopped"
+        self._update("app", app["name"], ready, app["replicas"], word)
+
+    def _update(self, kind: str, name: str, ready: int, wanted: int, message: str, *, has_counts: bool = False) -> None:
+        state = ready, wanted, f"{name}: {_lower_first(message)}"
+        if self._services.get((kind, name)) != state:
+            self._services[kind, name] = state
+            self._bar.update(*state, has_counts=has_counts)
+
+
+def _lower_first(text: str) -> str:
+    return text[:1].lower() + text[1:] if text[1:2].islower() else text
+
+
+def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
+    service = deploy.paused[0]
+    reason = f"the update of {service.name} ({service.deployment_id}) is paused: {service.message}"
+    click.echo(f"hivemind: {reason}", err=True)
+    status = connection.ask(lambda client: client.get(f"/deployments/{service.deployment_id}/status"))
+    _print_replicas(typed(status["failed_replicas"], list[FailedReplica]))
+    print_remark(f"`hivemind deployment promote {service.deployment_id}` resumes the update.")
+    return reason
+
+
+def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
+    waiting = [each for each in deploy.services if each.state != "ready"]
+    details = "; ".join(f"{each.name}: {_lower_first(each.message)}" for each in waiting) or deploy.message
+    reason = f"deploy {deploy.number} has made no progress within --timeout: {details}"
+    click.echo(f"hivemind: {reason}", err=True)
+    for service in [each for each in waiting if each.kind == "app"][:_MOST_EXPLAINED]:
+        explain(connection, service.name)
+    return reason
+
+
+def _print_replicas(replicas: Sequence[FailedReplica]) -> None:
+    for replica in replicas:
+        click.echo(f"\n{replica.container_id} on {replica.node_id}: {replica.message}", err=True)
+        click.echo(replica.logs, nl=False, err=True)
+        click.echo(f"Full logs: hivemind container logs {replica.container_id}", err=True)
+
+
+def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
+    if not deploy.failures:
+        return ""
+    failure: DeployFailure = deploy.failures[0]
+    reason, logs = next(((each.message, each.logs) for each in failure.failed_replicas), (failure.message, ""))
+    if deploy.status == "rolled_back" or failure.deployment_id:
+        return suggest_correction(reason)
+    return suggest_remedy(f"{failure.name} -n {stack}", reason, logs)
+
+
+async def _fetch_apps(deploy: StackDeploy, client: AsyncRequests) -> list[dict[str, Any]]:
+    """Return the apps of a deploy that has succeeded. An error does not change that result."""
+    apps = []
+    for name in (each.name for each in deploy.changes if each.kind == "app" and each.change != "delete"):
+        try:
+            apps.append(await client.get(f"/apps/{path_part(name)}"))
+        except (ApiError, ServerUnreachable) as error:
+            warn(f"the state of {name} after the deploy could not be read: {error}")
+            break
+    return apps
