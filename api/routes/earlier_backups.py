@@ -10,6 +10,8 @@ from api.routes.volume_data import choose_data_node
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import short
+from consensus.queries.dumps import map_apps
+from consensus.queries.recovery import format_archive_restore
 from runtime.volumes.backups.names import BackupName, list_candidates, owner_mark, parse_name
 from runtime.volumes.gateway import STORED
 from runtime.volumes.results import VolumeError
@@ -45,9 +47,15 @@ async def warn_of_earlier_backups(
     if not others:
         return ""
     last = names[(list_candidates(others, "" if spec.dump is None else spec.dump.kind) or others[:1])[-1].name]
+    database = next((name for name, app in map_apps(state, volume.name).items() if app.spec.database), None)
+    archive = ""
+    if database is not None and spec.dump is None:
+        archive = (
+            f" `{format_archive_restore(database, volume.namespace)}` restores their WAL archive. Only without one,"
+        )
     return (
         f"the target has {'a backup' if len(others) == 1 else f'{len(others)} backups'} of volume {short(volume.name)}"
-        " from another cluster or an earlier schedule;"
+        f" from another cluster or an earlier schedule;{archive}"
         f" `hivemind volume backup-schedule restore {short(spec.name)} {last.text} -n {volume.namespace}` restores the"
         f" one from {format_utc(last.began_s)[:16].replace('T', ' ')} UTC"
     )

@@ -55,7 +55,9 @@ class _Progress(Struct):
 
 
 class Archiving:
-    """Lasts as long as one run of the server's container. `get_problem` returns why the node has no session with it.
+    """Lasts as long as one run of the server's container.
+
+    `get_problem` returns why the node has no session with the server, or why its base backups are incomplete.
 
     Attributes:
         archivers: by the key of their schedule.
@@ -107,6 +109,9 @@ class Archiving:
         progress, idle = self._progress.setdefault(name, _Progress(now_s)), self._explain_idle(schedule)
         if (running := self.archivers.get(name)) is None:
             status = ArchiveStatus(problem=idle or self._get_problem())
+        elif problem := self._get_problem():
+            # The WAL still goes to the target, but no restore can use it.
+            status = replace(running.status, problem=problem)
         else:
             status, progress.since_s = running.status, max(progress.since_s, running.complete_s)
             progress.until_s = status.until_s or progress.until_s

@@ -19,6 +19,7 @@ from consensus.queries.stranded import describe_stranded
 from hivemind.recovery.lacks import list_lost_with_nodes
 from runtime.databases.services import TimeRange
 from runtime.volumes.backups.names import backup_name
+from runtime.volumes.results import StoredBackup
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
 
@@ -147,3 +148,17 @@ async def test_a_restore_of_a_backup_says_when_the_archive_reaches_further(
     preview = await admin.get(f"/volumes/data/replacement?schedule={'dumps' if dump else 'nightly'}&backup={backup}")
     command = f"`hivemind database restore db -n default --to {format_utc(last_s)[:19]}Z --history 0123abcd --replace`"
     assert (command in preview["message"], "WAL archive" in preview["message"]) == (later_s > 0, later_s > 0)
+
+
+async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_first(
+    world: CopyWorld, admin: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def list_stored(node_id: str, schedule: str) -> list[StoredBackup]:
+        return [
+            StoredBackup(backup_name("data", began_s=0, number=1, compression="zstd", sealed=False, owner="000000"), 1)
+        ]
+
+    monkeypatch.setattr(world.volumes, "stored", list_stored)
+    body = {"name": "nightly", "volume": "data", "schedule": "@daily", "target": {"type": "directory", "path": "/b"}}
+    _, answer = await admin.send("POST", "/backup-schedules", {**body, "keep": {"count": 7}})
+    assert re.findall("`(.*?)`", " ".join(answer["warnings"]))[0] == LATEST

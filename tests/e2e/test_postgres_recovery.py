@@ -179,7 +179,7 @@ def test_all_machines_are_lost(tmp_path: Path) -> None:
             shop = Shop(cluster, garage, tmp_path / "home")
             deploy, schedule, *rest = read_guide("postgres-recovery", "## Disaster recovery", "## Histories")
             (shop.home / "passphrase.txt").write_text("wrong horse")
-            follow(shop, [deploy, schedule])
+            assert select_restores(follow(shop, [deploy, schedule]))[0] == LATEST
             shop.wait_archived()
             assert "passphrase does not open" in shop.type("hivemind database info db -n shop")
             (update,) = find_commands(refusal := shop.type(rest[0], fails=True))

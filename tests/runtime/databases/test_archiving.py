@@ -114,6 +114,13 @@ async def test_the_lag_is_that_of_the_oldest_commit(autojump_clock, monkeypatch,
         assert not site.is_reported
 
 
+async def test_wal_without_usable_base_backups_is_late(autojump_clock, monkeypatch):
+    async with open_site(monkeypatch) as site:
+        site.has_session = False  # The archiver goes on, and only the problem is there.
+        await trio.sleep(LATE_S + NOTICED_S)
+        assert (bool(site.archiving.archivers), bool(site.status.problem), site.is_reported) == (True, True, True)
+
+
 async def test_without_commits_a_hanging_target_lacks_nothing(autojump_clock, monkeypatch):
     async with open_site(monkeypatch) as site:
         site.bucket.mode = "hanging"
