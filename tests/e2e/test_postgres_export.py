@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import tempfile
@@ -44,6 +45,7 @@ def test_the_exported_wal_has_the_commits_after_the_base_backup(tmp_path: Path) 
         said = subprocess.run([*export, "--passphrase-file", tmp_path / "passphrase"], capture_output=True, text=True)
         found = re.search(r"PostgreSQL 15 is '(.+)', and the last timeline is (\d+)", said.stderr)
         assert found, said.stderr
+        subprocess.run(["localedef", "-i", "en_US", "-f", "UTF-8", f"{scratch}/en_US.utf8"], check=True)
         subprocess.run(["chown", "-R", "nobody", scratch], check=True)
         (script,) = re.findall(r"```sh\n(.*?)\n```", pages(["backup-export"])[0].read_text(), re.DOTALL)
         script = re.sub("/?EXPORT", f"{scratch}/export", script.replace("volume/DATA_DIRECTORY", found[1]))
@@ -56,7 +58,9 @@ def test_the_exported_wal_has_the_commits_after_the_base_backup(tmp_path: Path) 
             psql = [BIN / "psql", "-h", scratch, "-p", "5432", "-U", "postgres", "-w", "-Atc", query]
             return subprocess.run(psql, capture_output=True, text=True).stdout == "1042\n"
 
-        with subprocess.Popen(["sh", "-ec", script], user="nobody", cwd=scratch) as server:
+        with subprocess.Popen(
+            ["sh", "-ec", script], user="nobody", cwd=scratch, env=os.environ | {"LOCPATH": scratch}
+        ) as server:
             try:
                 wait_until(has_rows, WAIT_S, "the rows", poll_s=0.3)
             finally:
