@@ -246,10 +246,11 @@ async def verify_backup(call: Call) -> Response:
 async def list_backups(call: Call) -> Response:
     """List the stored backups of a schedule, newest first."""
     schedule = _schedule(call)
-    node_id = choose_data_node(call, call.state.volumes[schedule.spec.volume], call.query.text("node"))
+    volume = call.state.volumes[schedule.spec.volume]
+    node_id = choose_data_node(call, volume, call.query.text("node"))
     backups = await call.deps.nodes.call(node_id, STORED, schedule.name)
     newest = parse_name(backups[0].name) if backups else None
-    doubt = "" if newest is None else explain_doubt(list_candidates(backups, newest.dump))
+    doubt = "" if newest is None else explain_doubt(list_candidates(backups, newest.dump, volume.restored_line))
     return await call.paginate(
         backups, lambda each: StoredItem(each.name, each.size_bytes, doubt if doubt and each is backups[0] else None)
     )

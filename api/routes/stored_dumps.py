@@ -27,7 +27,10 @@ def is_dump(spec: BackupSpec, backup: str | None) -> bool:
 async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
     """Return the newest backup of the kind that the schedule makes now. Raises Conflict, VolumeError."""
     stored = await call.deps.nodes.call(node_id, STORED, spec.name)
-    candidates = list_candidates(stored, "" if spec.dump is None else spec.dump.kind)
+    source = call.state.volumes.get(spec.volume)
+    candidates = list_candidates(
+        stored, "" if spec.dump is None else spec.dump.kind, "" if source is None else source.restored_line
+    )
     if not candidates:
         kind = " of its present kind" if stored else ""
         raise Conflict(f"schedule {short(spec.name)!r} has no backup{kind} that node {node_id} can read")

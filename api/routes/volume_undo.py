@@ -131,7 +131,7 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
     if (name := parse_name(backup)) is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
     reach = await describe_archive_reach(call, volume, spec, backup, node_id)
-    if not call.query.text("backup"):
+    if not call.query.text("backup") and not (name.line and name.line == volume.restored_line):
         # Sizes do not always tell an empty volume: a new database is as large as one with a few rows.
         others = await warn_of_earlier_backups(call, find_schedule(call, schedule), unless_like=name)
         reach = f"{reach} Note that {others}.".lstrip() if others else reach

@@ -11,6 +11,7 @@ from consensus.apply.draft import Draft
 from consensus.apply.task import forget, retire
 from consensus.apply.volume import bind_first, provide_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
+from consensus.log.features import RESTORED_LINES
 from consensus.model.copy_record import KeptCopy, Undo, copy_id
 from consensus.model.event import EventType
 from consensus.model.namespace import in_command, short
@@ -56,7 +57,7 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         _switch(draft, volume, command.node_id, command.engine_name, line=source.line)
     else:
         order = Undo(cause=command.cause, index=draft.index) if command.cause else None
-        _switch(draft, volume, command.node_id, command.engine_name, line=draft.mint(), order=order)
+        _restore(draft, volume, command.node_id, command.engine_name, order)
     return Done()
 
 
@@ -134,7 +135,7 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
 
     def switch() -> None:
         volume_group.exchange_data(draft, name, node_id, engine_name)
-        _switch(draft, volume, node_id, engine_name, line=draft.mint(), order=order)
+        _restore(draft, volume, node_id, engine_name, order)
 
     return _restart_users(draft, volume, node_id, switch)
 
@@ -233,6 +234,14 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
     else:
         copy_record.allow_new(draft, name, node_id)
     return Done()
+
+
+def _restore(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo | None) -> None:
+    """Begin a new line with data that `order` has chosen."""
+    line = draft.mint()
+    if order is not None and draft.state.feature_level >= RESTORED_LINES:
+        volume = replace(volume, restored_line=line)
+    _switch(draft, volume, node_id, engine_name, line=line, order=order)
 
 
 def _switch(

@@ -320,6 +320,8 @@ INPUT_AUTHORS = 6
 """From this level on, the state has the rights of who wrote a secret or config file, and who chose a destination."""
 SCHEDULED_SERVICES = 6
 """From this level on, jobs can depend on apps, and a service of a compose file can have a schedule."""
+RESTORED_LINES = 6
+"""From this level on, a volume records which line of its data a restore has begun."""
 STRIPPED_PREFIXES = 6
 """From this level on, a route can strip a part of its path."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
@@ -606,6 +608,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (UpdateUser, "revoke_keys"): 4,
     (ImageScan, "unidentified"): UNIDENTIFIED_ARCHIVES,
     (Volume, "access"): 4,
+    (Volume, "restored_line"): RESTORED_LINES,
     (BackupSpec, "dump"): 4,
     (BackupSpec, "approval"): 4,
     (S3Target, "guarded"): 4,

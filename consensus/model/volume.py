@@ -59,6 +59,8 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
             supports no quotas.
         cloned_from: the volume whose data was copied.
         snapshot: whether the volume is a read-only copy of `cloned_from`.
+        restored_line: the line of data (`LiveCopy.line`) that the last restore or rollback began. A user has chosen
+            that data, so its backups are not suspected of being those of an empty volume.
     """
 
     name: str
@@ -76,6 +78,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     cloned_from: str | None = None
     snapshot: bool = False
     access: ServerAccess | None = None
+    restored_line: str = ""
 
     @property
     def mount_options_sealed(self) -> bytes | None:

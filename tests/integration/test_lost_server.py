@@ -109,6 +109,9 @@ def test_the_data_is_exported_and_restored_and_the_returning_server_is_noticed(t
             assert "may be of an empty volume" in downloaded
             new.run(*command.split()[1:])
             assert [each.read_bytes() for each in new.node.data_dir.glob("engine/volumes/*/data/logo.png")] == [LOGO]
+            next(new.node.data_dir.glob("engine/volumes/*/data/logo.png")).write_bytes(b"smaller")
+            new.back_up("files")
+            assert "may be of an empty" not in new.run("volume", "backup-schedule", "restore", "files", "-n", "shop")
             assert not new.list_alerts(), "the lost server's backups are from before"
 
             old.node.start()

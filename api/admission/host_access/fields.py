@@ -175,6 +175,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "path": Rule(reserved=values.exported_path),
         # The driver is always Docker's `local`, and the labels stay in the cluster.
         **_all(FREE, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"),
+        **_all(FREE, "restored_line"),
         "access": CONFINED,
     },
     # The API sets both. The sealed options differ from `mount_options` only in passwords without commas.

@@ -164,12 +164,12 @@ def measure_backups(
     ]
 
 
-def list_candidates(stored: Iterable[StoredBackup], dump: str) -> list[StoredBackup]:
+def list_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: str = "") -> list[StoredBackup]:
     """Return the backup of the kind `dump` that is restored by default: none, one, or two if a person must choose.
 
     `stored` has the default first. A schedule goes on after its machine was lost, so its newest backup may be one of
     the new, empty volume. That is likely if it is smaller than the last backup of any data before: a recovery may take
-    several attempts, each with an empty volume.
+    several attempts, each with an empty volume. Backups of `restored_line` are of data that a user has chosen.
     """
     lasts: dict[str, StoredBackup] = {}
     for each in stored:
@@ -178,7 +178,8 @@ def list_candidates(stored: Iterable[StoredBackup], dump: str) -> list[StoredBac
     if not lasts:
         return []
     newest, largest = next(iter(lasts.values())), max(lasts.values(), key=lambda each: each.total_bytes)
-    return [newest] if largest is newest else [newest, largest]
+    is_restored = bool(restored_line) and lasts.get(restored_line) is newest
+    return [newest] if largest is newest or is_restored else [newest, largest]
 
 
 def explain_doubt(candidates: Sequence[StoredBackup]) -> str:

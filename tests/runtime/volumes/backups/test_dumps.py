@@ -331,6 +331,7 @@ def test_the_dump_of_an_emptied_database_is_not_restored_unasked() -> None:
 
     empty, full, older, files = stored(9, "b", 90), stored(3, "a", 500), stored(2, "a", 900), stored(10, "b", 1, "tar")
     assert list_candidates([files, empty, stored(8, "b", 90), full, older], "redis") == [empty, full]
+    assert [list_candidates([empty, full], "redis", line * 10) for line in "ab"] == [[empty, full], [empty]]
     assert list_candidates([full, older], "redis") == [full]
     assert list_candidates([stored(9, "b", 600), full], "redis") == [stored(9, "b", 600)]
     assert (list_candidates([empty, files], ""), list_candidates([empty, files], "mysql")) == ([files], [])
