@@ -36,7 +36,8 @@ def test_the_exported_wal_has_the_commits_after_the_base_backup(tmp_path: Path) 
         database.schedule({"type": "directory", "path": str(target)})
         database.wait_archived(0)
         database.ask("CREATE TABLE orders AS SELECT generate_series(1, 1042) AS n")
-        database.wait_archived(time.time())
+        # The end of a range is rounded up to a second.
+        database.wait_archived(time.time() + 1)
 
     # PostgreSQL does not run as root, and only root can enter pytest's directories.
     with tempfile.TemporaryDirectory() as scratch:
