@@ -34,6 +34,7 @@ from consensus.queries import data_uses
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.volume_groups import find_policy
+from consensus.rights.access import Access, Need
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -41,6 +42,10 @@ from consensus.store.tables import list_labelled
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
 W = TypeVar("W", bound=WorkloadSpec)
 Verb = Literal["create", "update", "start", "stop", "restart", "run", "delete", "none"]
+
+
+DISMISS = Need(Access.OPERATE, "deployments:update")
+"""What `dismisses` of `plan_changes` needs."""
 
 
 class Planned(Struct, frozen=True):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.changes import Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.formats.apply.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
 from api.formats.apply.ciphertext import note_ciphertext
 from api.formats.apply.digests import plan_with_digests
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
@@ -59,7 +59,6 @@ from consensus.store.state import State
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
 """Network policies belong to no namespace, so a role for a namespace lacks it."""
-_DISMISS = Need(Access.OPERATE, "deployments:update")
 _READ_FILES = Need(Access.VIEW, "config-files:read")
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
 
@@ -122,7 +121,7 @@ async def deploy(
     if call.state.feature_level < PROJECT_MOUNTS:
         wanted = downgrade_mounts(wanted)
     same_secrets = await _find_same_secrets(call, namespace, wanted)
-    dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(_DISMISS).holds(namespace)
+    dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(DISMISS).holds(namespace)
     state = call.state
 
     def plan(wanted: Wanted) -> list[Planned]:

@@ -21,7 +21,9 @@ from consensus.store.state import State
 T = TypeVar("T")
 
 
-def plan_objects(state: State, stack: str, objects: ReplacedObjects, **options: Any) -> Plan:
+def plan_objects(
+    state: State, stack: str, objects: ReplacedObjects, *, dismisses: bool = False, **options: Any
+) -> Plan:
     """Plan the changes that lead to `objects`, in which None means deleted. `options` are fields of `Wanted`."""
     tables = objects.apps, objects.jobs, objects.policies
     wanted = _want(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
@@ -33,7 +35,13 @@ def plan_objects(state: State, stack: str, objects: ReplacedObjects, **options: 
         deletions = (
             each for each in plan_deletions(state, stack, unwanted) if (each.kind, each.name) not in wanted.spared
         )
-        return [*deletions, *(each.complete_body(lambda spec: spec) for each in plan_changes(state, stack, wanted))]
+        return [
+            *deletions,
+            *(
+                each.complete_body(lambda spec: spec)
+                for each in plan_changes(state, stack, wanted, dismisses=dismisses)
+            ),
+        ]
 
     return Plan(state, stack, wanted, replan(wanted), replan)
 

@@ -140,7 +140,7 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
     if is_queued := must_queue(plan, submission):
         # The cluster's own refusals can only be known once the rollouts have ended.
         await rehearse_plan(call, plan.changes, more, applied=False)
-        now = [each for each in plan.changes if each.kind not in MEMBER_KINDS]
+        now = [each for each in plan.changes if each.kind not in MEMBER_KINDS or each.verb == "none"]
         pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     else:
         has_stages = submission.atomic or submission.stage == "first"
@@ -173,10 +173,9 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
         records.append(plan_begin(plan, row, pending))
         number = row.number
     done = await execute(call, now, more, records)
-    members = [describe_object(each) for each in plan.changes if is_queued and each.kind in MEMBER_KINDS]
     removals = _warn_of_removals(plan) if is_recorded and submission.mode == "immediate" else []
     return Deployed(
-        objects=[*done.objects, *members],
+        objects=[*done.objects, *map(describe_object, pending if is_queued else ())],
         warnings=[*done.warnings, *removals],
         deferred=[describe_object(each) for each in deferred],
         checkpoint=None if checkpoint is None else checkpoint.id,

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.auth.deploy_identity import identify_author, identify_recovery
 from api.auth.identity import Identity
 from api.dispatch.call import Call, Services
-from api.formats.apply.changes import Planned, name_old_versions
+from api.formats.apply.changes import DISMISS, Planned, name_old_versions
 from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
 from api.formats.apply.deploy_rows import MEMBER_KINDS, describe_changes
 from api.formats.apply.execution import execute
@@ -40,7 +40,7 @@ from consensus.store.state import State
 async def start(services: Services, row: StackDeploy) -> None:
     """Apply the first stage of a queued deploy."""
     call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
-    plan = await trio.to_thread.run_sync(_plan_start, call.state, row)
+    plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
     now, first = await split_stages(call, plan)
     await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
 
@@ -74,7 +74,7 @@ def _select(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObject
     return omit_objects(replace(row.objects, **objects), row.overridden)
 
 
-def _plan_start(state: State, row: StackDeploy) -> Plan:
+def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
     objects = _select(row, (each for each in row.changes if each.change != "none"))
     # As in the request, mounts without a version get the newest one.
     apps = {
@@ -96,6 +96,7 @@ def _plan_start(state: State, row: StackDeploy) -> Plan:
         state,
         row.stack,
         replace(objects, apps=apps),
+        dismisses=dismisses,
         starts=row.source.kind not in ("rollback", "upgrade"),
         restarts=frozenset(each.name for each in row.changes if each.change == "restart"),
         repeated=frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create")),

@@ -6,6 +6,7 @@ and manual changes. A failure prints its seed.
 
 from __future__ import annotations
 
+import json
 import random
 from collections import Counter
 
@@ -77,8 +78,8 @@ class History:
         fate = self.rng.choice(["waits", "waits", "killed", "retries"])
         if fate != "waits":
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(lambda: self.world.admin.request("PUT", f"/stacks/{STACK}", body, **headers))
-                for _ in range(self.rng.randrange(400)):
+                nursery.start_soon(self.send_unanswered, body, headers)
+                for _ in range(self.rng.randrange(150)):
                     await trio.lowlevel.checkpoint()
                 nursery.cancel_scope.cancel()
         if fate != "killed":
@@ -88,25 +89,57 @@ class History:
             assert status == 200, response
             self.accepted[response["data"]["deploy"]] = number
 
+    async def send_unanswered(self, body, headers):
+        """Send a deploy whose response is lost. Unlike the test client, this may be cancelled at any moment."""
+        headers = {**self.world.admin.headers, **headers, "Content-Type": "application/json"}
+        scope = {
+            "type": "http",
+            "http_version": "1.1",
+            "scheme": "http",
+            "method": "PUT",
+            "path": f"/api/stacks/{STACK}",
+            "raw_path": f"/api/stacks/{STACK}".encode(),
+            "query_string": b"",
+            "headers": [(name.lower().encode(), value.encode()) for name, value in headers.items()],
+            "client": ("127.0.0.1", 1),
+            "server": ("127.0.0.1", 4483),
+        }
+        messages = [{"type": "http.request", "body": json.dumps(body).encode()}]
+
+        async def receive():
+            return messages.pop() if messages else await trio.sleep_forever()
+
+        async def discard(message):
+            assert message.get("status", 200) in (200, 409)
+
+        await self.world.api.app(scope, receive, discard)
+
+    async def change_manually(self, name, method, body=None):
+        if (await self.world.admin.send(method, f"/apps/{name}?namespace={STACK}", body))[0] == 200:
+            self.manual.add(name)
+
     async def disturb(self):
         while True:
             await trio.sleep(self.rng.expovariate(1 / 60))
-            match self.rng.choice(["leader", "leader", "leader", "leader", "scale", "cancel", "update", "delete"]):
-                case "leader":
-                    self.world.raft.new_term()
-                case "scale":
-                    body = {"name": "api", "replicas": self.rng.randint(1, 3)}
-                    assert (await self.world.admin.send("POST", f"/scale?namespace={STACK}", body))[0] == 200
-                case "update" if (app := self.world.app("mail")) is not None:
-                    body = {"name": "mail", "image": "good", "env": {"VERSION": "manual"}, "labels": app.spec.labels}
-                    if (await self.world.admin.send("PUT", f"/apps/mail?namespace={STACK}", body))[0] == 200:
-                        self.manual.add("mail")
-                case "delete":
-                    if (await self.world.admin.send("DELETE", f"/apps/worker?namespace={STACK}"))[0] == 200:
-                        self.manual.add("worker")
-                case "cancel":
-                    path = f"/stacks/{STACK}/deploys/{max(self.rows)}/cancel"
-                    assert (await self.world.admin.send("POST", path))[0] in (200, 409)
+            # The end of the history must not separate a change from its record.
+            with trio.CancelScope(shield=True):
+                await self.cause_fault()
+
+    async def cause_fault(self):
+        match self.rng.choice(["leader", "leader", "leader", "leader", "scale", "cancel", "update", "delete"]):
+            case "leader":
+                self.world.raft.new_term()
+            case "scale":
+                body = {"name": "api", "replicas": self.rng.randint(1, 3)}
+                assert (await self.world.admin.send("POST", f"/scale?namespace={STACK}", body))[0] == 200
+            case "update" if (app := self.world.app("mail")) is not None:
+                body = {"name": "mail", "image": "good", "env": {"VERSION": "manual"}, "labels": app.spec.labels}
+                await self.change_manually("mail", "PUT", body)
+            case "delete":
+                await self.change_manually("worker", "DELETE")
+            case "cancel":
+                path = f"/stacks/{STACK}/deploys/{max(self.rows)}/cancel"
+                assert (await self.world.admin.send("POST", path))[0] in (200, 409)
 
     async def run(self):
         world, rng = self.world, self.rng
