@@ -140,11 +140,11 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
         True,
         False,
     ), text
-    assert "deploy 2 rolled back: the update of web" in stack.run("stack", "ls")
+    assert "deploy failed: web; deploy 2 rolled back: the update of web" in stack.run("stack", "ls")
     assert "no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
     stack.write(good)
     stack.deploy()
-    assert "rolled back" not in stack.run("stack", "ls")
+    assert "MESSAGE" not in stack.run("stack", "ls")
     stack.run("stop", "cache", "-n", stack.name)
     assert "partly_stopped" in stack.run("stack", "ls")
 

@@ -242,8 +242,8 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row]) -> list[Row]:
 def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     """List the deploys of a stack, newest first: who, when, what changed, and the result.
 
-    A stack from a repository lists its runs, also those that failed before they deployed. NAME is by default that of the
-    compose file here.
+    A stack from a repository lists its runs, also those that failed before they deployed. NAME is by default that of
+    the compose file here.
     """
     name = resolve_stack(name or ".")
     own, stack = session.in_namespace(name), _fetch_stack(session, name)

@@ -57,7 +57,7 @@ _APP_COLUMNS = {
 def _summarise(row: dict[str, Any]) -> dict[str, Any]:
     """Services that were rolled back run, but the stack is not what was asked for."""
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
-    problems = (row.get("message"), deploys.describe_deploy(row) or failed)
+    problems = (row.get("message"), failed, deploys.describe_deploy(row))
     return {**git.summarise_source(row), "problem": "; ".join(filter(None, problems)) or None}
 
 
