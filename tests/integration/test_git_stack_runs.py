@@ -160,6 +160,25 @@ def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
         assert (site.get_app("shop", "web")["image_digest"], len(list_replicas())) == (good, 1)
 
 
+@pytest.mark.soak
+def test_only_the_builds_that_ask_for_the_commit_follow_it(site):
+    def list_containers():
+        return {name: site.get_app("stamp", name)["containers"][0]["id"] for name in ("plain", "web")}
+
+    services = {"web": {"build": "web"}, "plain": {"build": "plain"}}
+    files = {
+        "stamp/compose.yaml": json.dumps({"services": services}),
+        "stamp/web/Dockerfile": f"FROM {BUSYBOX_IMAGE}\nARG COMMIT\nRUN echo $COMMIT > /commit\nCMD {_SLEEP}\n",
+        "stamp/plain/Dockerfile": f"FROM {BUSYBOX_IMAGE}\nCMD {_SLEEP}\n",
+    }
+    site.follow("stamp")
+    site.deploy("stamp", files)
+    before = list_containers()
+    run = site.deploy("stamp", {"stamp/README": "a change"})
+    assert site.cluster.cli(1, "exec", "stamp/web", "--", "cat", "/commit").stdout.strip() == run["commit_hash"]
+    assert [name for name, container in list_containers().items() if container != before[name]] == ["web"]
+
+
 def test_manifests_are_a_stack_and_get_what_steps_have_made(site):
     step = {"name": "render", "image": BUSYBOX_IMAGE, "command": "sed s/NAME/made/ kube/template > kube/made.yaml"}
     site.follow("kube", {"steps": [step]}, variables={"WORD": "one"})
