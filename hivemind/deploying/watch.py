@@ -96,7 +96,9 @@ def _is_temporary(client: Client, error: ApiError | ServerUnreachable) -> bool:
         return not isinstance(error, UntrustedServer)
     # After a failover, the next node may not have the deploy yet.
     index, known = read_index(error.headers), 0 if client.continuity is None else client.continuity.index
-    return error.status in RETRYABLE or error.stale or (index is not None and index < known)
+    is_behind = error.stale or (index is not None and index < known)
+    # A node that is going down may answer with any server error.
+    return error.status in RETRYABLE or error.status >= 500 or is_behind
 
 
 def _list_milestones(deploy: StackDeploy) -> set[tuple[object, ...]]:

@@ -227,6 +227,11 @@ class Fault:
             (await client.put(f"/api/stacks/{self.shop.name}", json=body)).raise_for_status()
 
     async def kill_leader(self):
+        # A migration that is lost with its node rightly starts again on another one.
+        async with self.shop.cluster.async_client(self.shop.node.number) as client:
+            path = f"/api/apps/migrate?namespace={self.shop.name}"
+            while (app := (await client.get(path)).json()["data"])["deployment_id"] or app["status"] != "completed":  # noqa: ASYNC110
+                await trio.sleep(0.5)
         await self.shop.node.kill_in_loop()
         await trio.sleep(20)
         self.shop.node.start_in_loop()
@@ -255,9 +260,15 @@ SCENARIOS = {
 """The fault, the exit code of the client, and the state at the end."""
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("scenario", SCENARIOS)
-@pytest.mark.parametrize("entry_point", ENTRY_POINTS)
+CASES = [
+    pytest.param(entry_point, scenario, marks=pytest.mark.slow if row in (0, column + 1) else pytest.mark.soak)
+    for row, entry_point in enumerate(ENTRY_POINTS)
+    for column, scenario in enumerate(SCENARIOS)
+]
+"""CI runs all scenarios for the first entry point, and one for each of the others."""
+
+
+@pytest.mark.parametrize(("entry_point", "scenario"), CASES)
 def test_all_entry_points_end_in_the_same_state(shop, monkeypatch, entry_point, scenario):
     strike, exit_code, state = SCENARIOS[scenario]
     shop.write(1)
@@ -271,7 +282,7 @@ def test_all_entry_points_end_in_the_same_state(shop, monkeypatch, entry_point, 
     assert fault.has_begun, shop.output
     shop.cluster.loop.run(fault.ended.wait)
     shop.cluster.wait_ready([1, 2, 3])
-    assert (result, shop.observe()) == (exit_code, state)
+    assert (result, shop.observe()) == (exit_code, state), shop.output
     assert ["1", "2", "3"][: len(state[0])] == MIGRATIONS
 
 
