@@ -47,7 +47,7 @@ class Shop:
         assert done.returncode == 0, done.stdout + done.stderr
 
     def deploy(self, *, site: str = "listen", others: dict[str, Any] | None = None, **web: Any) -> None:
-        """Send the compose file as the dashboard does. `web` changes keys of that service."""
+        """Deploy without `atomic`, so that a broken service stays. `web` changes keys of that service."""
         services = {"web": {**WEB, "ports": [f"{self.port}:80"], **web}, "db": DB, **(others or {})}
         volumes = {name: {"external": True} for name in ("data", "wal")}
         file = {"services": services, "configs": {"site": {"content": site}}, "volumes": volumes}

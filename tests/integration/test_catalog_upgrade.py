@@ -69,6 +69,9 @@ def test_only_a_request_upgrades_and_a_failed_image_is_not_retried(docker_host: 
                 page.get_by_role("dialog").get_by_role("button", name="Upgrade").click()
                 page.wait_for_url("**/stacks/wiki")
             wait_until(lambda: read_version() == "4 two", 60, "the upgrade from the dashboard", poll_s=2)
+            with cluster.client(1) as client:
+                newest = client.get("/api/stacks/wiki/deploys").json()["data"]["deploys"][0]
+            assert (newest["source"]["kind"], newest["atomic"]) == ("upgrade", True)
         finally:
             cluster.stop()
             for digest in digests:

@@ -15,16 +15,17 @@ import { Empty, Meter, Problem } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { ComposeForm } from "./deploy/compose-form.js";
 import { Contents } from "./stacks/contents.js";
+import { History, PastDeploy } from "./stacks/history.js";
 import { FileNote } from "./stacks/last-deploy.js";
 import { Previews } from "./stacks/previews.js";
 import { Protection, Survival } from "./stacks/protection.js";
-import { StackStatus } from "./stacks/sites.js";
+import { StackStatus, describeDeploy } from "./stacks/sites.js";
 import { Deploys, SourceAction, shortHash } from "./stacks/source.js";
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Stack", value: (stack) => stack.name },
-  { title: "Status", wraps: true, value: (stack) => `${stack.status}${stack.failed_updates.length ? " deploy failed" : ""}`, show: (stack) => html`<${StackStatus} stack=${stack} />` },
+  { title: "Status", wraps: true, value: (stack) => `${stack.status} ${describeDeploy(stack)}`, show: (stack) => html`<${StackStatus} stack=${stack} />` },
   {
     title: "Services",
     value: (stack) => stack.apps,
@@ -38,7 +39,7 @@ const COLUMNS = [
 const COMMIT = { title: "Commit", value: (stack) => shortHash(stack.source?.commit_hash) };
 
 /** @param {{path: string[]}} props */
-export const Stacks = ({ path }) => (path.length ? html`<${Stack} key=${path[0]} name=${path[0]} tab=${path[1] ?? ""} />` : html`<${List} />`);
+export const Stacks = ({ path }) => (path.length ? html`<${Stack} key=${path[0]} name=${path[0]} tab=${path[1] ?? ""} number=${Number(path[2])} />` : html`<${List} />`);
 
 function List() {
   const { rows, error } = useRows("/stacks");
@@ -49,8 +50,8 @@ function List() {
   <//>`;
 }
 
-/** @param {{name: string, tab: string}} props */
-function Stack({ name, tab }) {
+/** @param {{name: string, tab: string, number: number}} props `number`: the deploy that the history shows; NaN for the list */
+function Stack({ name, tab, number }) {
   const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 3 });
   const [volumes, setVolumes] = useState(false);
   const up = /** @type {[string, string][]} */ ([["Stacks", "stacks"]]);
@@ -58,6 +59,7 @@ function Stack({ name, tab }) {
   const tabs = [
     { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
     stack.source ? { path: "file", name: "Deploys", needs: "GET /cicd/pipelines/{id}" } : { path: "file", name: "Compose file", needs: "POST /deploy" },
+    { path: "history", name: "History", needs: "GET /apps/{app_name}" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
     { path: "survival", name: "Survival", needs: "GET /apps/{app_name}" },
     ...(stack.source ? [{ path: "previews", name: "Previews", needs: "GET /apps/{app_name}" }] : []),
@@ -76,6 +78,7 @@ function Stack({ name, tab }) {
       <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}
         about="The containers of all its services are replaced, and stopped services start." run=${() => post(`/stacks/${part(name)}/restart`)} />`}
     ${stack.can_revert &&
+    !["queued", "applying", "finishing", "rolling_back"].includes(stack.last_deploy?.status) &&
     !stack.source &&
     html`<${Action} needs="PUT /apps/{app_name}" namespace=${name} label="Roll back" title=${`Roll back ${name}?`} command=${["stack", "rollback", name]} done=${`Rolling back ${name}`}
       about="All services return to what they were before the last deploy. The data in volumes stays as it is, and a second rollback undoes this one." run=${() => post(`/stacks/${part(name)}/revert`)} />`}
@@ -86,18 +89,27 @@ function Stack({ name, tab }) {
       <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
     <//>
   `;
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${tab === "survival" ? ["stack", "survival", name] : tab ? undefined : ["stack", "info", name]}>
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${["survival", "history"].includes(tab) ? ["stack", tab, name] : tab ? undefined : ["stack", "info", name]}>
     <${Problem} error=${error} />
-    ${tab === "logs"
-      ? html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`
-      : tab === "file"
-        ? stack.source
-          ? html`<${Deploys} stack=${stack} />`
-          : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`
-        : tab === "previews"
-          ? html`<${Previews} name=${name} />`
-          : tab === "survival"
-            ? html`<${Survival} title="What stops if a machine dies" path=${`/stacks/${part(name)}/survival`} namesNodes />`
-            : html`<${Contents} stack=${stack} />`}
+    <${Tab} stack=${stack} tab=${tab} number=${number} />
   <//>`;
+}
+
+/** @param {{stack: any, tab: string, number: number}} props */
+function Tab({ stack, tab, number }) {
+  const { name } = stack;
+  switch (tab) {
+    case "logs":
+      return html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`;
+    case "file":
+      return stack.source ? html`<${Deploys} stack=${stack} />` : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`;
+    case "history":
+      return number ? html`<${PastDeploy} stack=${stack} number=${number} />` : html`<${History} stack=${stack} />`;
+    case "previews":
+      return html`<${Previews} name=${name} />`;
+    case "survival":
+      return html`<${Survival} title="What stops if a machine dies" path=${`/stacks/${part(name)}/survival`} namesNodes />`;
+    default:
+      return html`<${Contents} stack=${stack} />`;
+  }
 }

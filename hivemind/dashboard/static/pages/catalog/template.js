@@ -10,6 +10,8 @@ import { Field, MoreFields, PlannedAction, useAttempt, useFields, usePlan } from
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Problem } from "../../parts/state.js";
 import { Plan } from "../deploy/compose-form.js";
+import { planAtomically } from "../stacks/atomic.js";
+import { CancelDeploy, DeployResult, useDeploy } from "../stacks/deploy-result.js";
 import { StackStatus } from "../stacks/sites.js";
 import { Logo } from "./logo.js";
 
@@ -73,13 +75,13 @@ function InstallForm({ template, stack, done }) {
     event.preventDefault();
     return attempt(() =>
       make(async () => {
-        const answer = await post("/catalog/install", { ...body, dry_run: true });
+        const answer = await planAtomically((fields) => post("/catalog/install", { ...body, ...fields }));
         if (answer.missing.length) throw new Error(`The template needs ${answer.missing.map((/** @type {any} */ one) => one.name).join(", ")}.`);
         return answer;
       }),
     );
   };
-  const install = () => attempt(async () => done(await post("/catalog/install", { ...body, revision: plan.revision })), { noted: true });
+  const install = () => attempt(async () => done(await post("/catalog/install", { ...body, revision: plan.revision, atomic: plan.atomic })), { noted: true });
   const ask = (/** @type {any} */ { name, default: usual, is_required: required, is_generated: generated, is_secret: secret }) =>
     html`<${Field} key=${name} label=${name} type=${secret ? "password" : "text"} value=${given[name] ?? ""} set=${(/** @type {string} */ value) => setGiven({ ...given, [name]: value })}
       required=${required && !stack} more=${{ placeholder: stack ? "as before" : generated ? "generated" : usual, autocomplete: secret ? "new-password" : "off" }} />`;
@@ -118,7 +120,8 @@ function InstallForm({ template, stack, done }) {
 }
 
 /** @param {{answer: any}} props */
-function Result({ answer: { name, addresses, logins, instructions, template } }) {
+function Result({ answer: { name, addresses, logins, instructions, template, deploy: number } }) {
+  const deploy = useDeploy(name, number).data;
   const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 2 });
   const account = logins.map((/** @type {any} */ { name: variable, value }) => [variable, value === null ? "hidden from you" : html`<code>${value}</code> <${CopyButton} text=${value} />`]);
   return html`<${Panel} title=${`Stack ${name}`} actions=${html`<a class="button" href=${to("stacks", name)}>Open the stack</a>`}>
@@ -126,5 +129,6 @@ function Result({ answer: { name, addresses, logins, instructions, template } })
     <${Facts} rows=${[["Status", stack && html`<${StackStatus} stack=${stack} />`], ["Address", addresses.length > 0 && addresses.map((/** @type {string} */ url) => html`<div key=${url}>${link(url)}</div>`)], ...account]} />
     ${addresses.length > 0 && !logins.length && html`<p>The template names no login: see ${link(template.website) || "the app's manual"}. Log in as soon as it runs: many apps have a well-known first password, or make their first visitor the admin.</p>`}
     ${instructions && html`<pre class="last" tabindex="0" aria-label="The template's instructions">${instructions}</pre>`}
-  <//>`;
+  <//>
+  ${stack && deploy && html`<${Panel} title=${`Deploy #${number}`} kind="rollout" actions=${html`<${CancelDeploy} stack=${name} deploy=${deploy} />`}><${DeployResult} stack=${stack} deploy=${deploy} /><//>`}`;
 }

@@ -7,6 +7,7 @@ import { go, to } from "../../core/router.js";
 import { Command } from "../../parts/command.js";
 import { useAttempt } from "../../parts/form.js";
 import { Problem, Status, prose } from "../../parts/state.js";
+import { planAtomically } from "../stacks/atomic.js";
 
 /** @param {any[]} images */
 const allRolledBack = (images) => images.length > 0 && images.every((one) => one.was_rolled_back);
@@ -32,10 +33,10 @@ export function Upgrade({ stack: { name, new_images: known } }) {
   const open = () => {
     setPlan(null);
     setShown(true);
-    return attempt(async () => setPlan({ ...(await post("/catalog/upgrade", { name, retry, dry_run: true })), retry }));
+    return attempt(async () => setPlan({ ...(await planAtomically((fields) => post("/catalog/upgrade", { name, retry, ...fields }))), retry }));
   };
   const upgrade = async () => {
-    await post("/catalog/upgrade", { name, retry: plan.retry, revision: plan.revision });
+    await post("/catalog/upgrade", { name, retry: plan.retry, revision: plan.revision, atomic: plan.atomic });
     go(to("stacks", name));
   };
   const close = () => setShown(false);

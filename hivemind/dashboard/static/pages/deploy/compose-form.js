@@ -10,6 +10,7 @@ import { Check, Field, PlannedAction, useAttempt, usePlan } from "../../parts/fo
 import { Panel } from "../../parts/page.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Changes } from "../app/revisions.js";
+import { planAtomically } from "../stacks/atomic.js";
 import { NONE, SHELL, locateError, withChosen } from "./compose-files.js";
 
 const EXAMPLE = `services:
@@ -60,8 +61,8 @@ export function ComposeForm({ stack }) {
     return attempt(() =>
       make(async () => {
         const { compose, warnings, source: kept } = await post(`${path}/compose`, { ...source, environment: SHELL.read(shell, source.environment) });
-        const answer = await put(path, { compose, prune, dry_run: true });
-        return { body: { compose, prune, source: kept }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
+        const answer = await planAtomically((fields) => put(path, { compose, prune, ...fields }));
+        return { body: { compose, prune, source: kept, atomic: answer.atomic }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
       }),
     );
   };

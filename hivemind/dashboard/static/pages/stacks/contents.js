@@ -36,7 +36,7 @@ export function Contents({ stack }) {
   return html`
     ${domains.length > 0 && html`<${Panel} title="Addresses"><ul class="addresses">${domains.slice(0, 20).map(address)}</ul><//>`}
     ${stack.source && html`<${Source} stack=${stack} />`}
-    ${stack.services.length > 0 && html`<${LastDeploy} stack=${stack} />`}
+    <${LastDeploy} stack=${stack} />
     ${open.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${open} /><//>`}
     <${Panel} title="Services">${table("services", "apps", APPS, { rows: stack.services })}<//>
     ${stack.urls.length > 0 && may("GET /history", namespace) && html`<${Usage} parameters=${{ by: "app", namespace }} title="Visitors" only=${OF_REQUESTS} />`}

@@ -13,11 +13,10 @@ import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { findFailingReplica, useLastLines } from "../app/last-lines.js";
 import { NextStep, StepAfterRollout } from "../app/next-step.js";
 import { FailedReplicas } from "../app/rollout.js";
+import { CancelDeploy, DeployResult, SHOWN, headlineOf, useDeploy } from "./deploy-result.js";
 
 const SETTLED = ["running", "completed", "scaled_down"];
 const ABANDONED = ["failed", "rolling_back", "rolled_back"];
-/** The most services with details, each of which is a live request. */
-const SHOWN = 8;
 const LOG_LINES = 200;
 /** The most services that a request for events names. With more, events are selected here. */
 const NAMED = 50;
@@ -66,8 +65,30 @@ const RESULTS = {
   done: ["Deploy succeeded", "good"],
 };
 
+/** Whether the last deploy is open, or has ended without success. @param {any} stack */
+const isUnsuccessful = (stack) => Boolean(stack.last_deploy) && stack.last_deploy.status !== "succeeded";
+
+/** After a success, and for a deploy that an earlier version did not record, the services tell the state. @param {{stack: any}} props */
+export const LastDeploy = ({ stack }) => (isUnsuccessful(stack) ? html`<${RecordedDeploy} stack=${stack} />` : stack.services.length > 0 && html`<${ServiceStates} stack=${stack} />`);
+
 /** @param {{stack: any}} props */
-export function LastDeploy({ stack }) {
+function RecordedDeploy({ stack }) {
+  const { data: deploy, error } = useDeploy(stack.name, stack.last_deploy.number);
+  const { steps } = useSteps(stack);
+  if (!deploy) return html`<${Problem} error=${error} />`;
+  const isNamed = (/** @type {Step} */ step) => deploy.failures.some((/** @type {any} */ one) => one.name === step.service.name);
+  const brokenSince = deploy.is_final ? steps.filter((step) => step.state === "failing" && !isNamed(step)) : [];
+  const title = html`Last deploy <span class="faint">#${deploy.number} by ${deploy.author}, <${Ago} at=${deploy.created_at} /></span>`;
+  return html`<${Panel} title=${title} kind=${headlineOf(deploy)[1] === "bad" ? "rollout failed" : "rollout"} actions=${html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} />`}>
+    <${Problem} error=${error} />
+    <${DeployResult} stack=${stack} deploy=${deploy} />
+    ${brokenSince.length > 0 && html`<ul class="outcome">${brokenSince.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}</ul>`}
+    ${may("GET /events", stack.name) && stack.services.length > 0 && html`<${DeployLog} stack=${stack} since=${deploy.created_at} isOpen />`}
+  <//>`;
+}
+
+/** @param {{stack: any}} props */
+function ServiceStates({ stack }) {
   const { steps, isKnown, error } = useSteps(stack);
   const { state } = steps[0];
   if (state === "done" && !isKnown) return html`<${Problem} error=${error} />`;
@@ -80,7 +101,7 @@ export function LastDeploy({ stack }) {
     ${open.some((step) => step.state === "deploying") ? html`<progress max=${steps.length} value=${done} aria-label="Services that are done"></progress>` : open.length > 0 && html`<br />`}
     <ul class="outcome">${open.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}</ul>
     ${open.length > SHOWN && html`<p>and ${open.length - SHOWN} more</p>`}
-    ${may("GET /events", stack.name) && html`<${DeployLog} stack=${stack} isOpen=${open.length > 0} />`}
+    ${may("GET /events", stack.name) && html`<${DeployLog} stack=${stack} since=${stack.deployed_at} isOpen=${open.length > 0} />`}
   <//>`;
 }
 
@@ -105,13 +126,13 @@ function Outcome({ step: { service, deployment, state } }) {
   </li>`;
 }
 
-/** The events of the stack's services since the deploy began. @param {{stack: any, isOpen: boolean}} props */
-function DeployLog({ stack, isOpen }) {
+/** The events of the stack's services since the deploy began. @param {{stack: any, since: string, isOpen: boolean}} props */
+function DeployLog({ stack, since, isOpen }) {
   const isNamed = stack.services.length <= NAMED;
   const resources = isNamed ? stack.services.map((/** @type {any} */ one) => `app/${stack.name}/${one.name}`).join(",") : "apps";
   const { data, error } = useLive(withQuery("/events", { resources, limit: LOG_LINES }));
   const lines = (data?.events ?? [])
-    .filter((/** @type {any} */ event) => !/^(alert|service)_/.test(event.type) && Date.parse(event.data.timestamp) >= Date.parse(stack.deployed_at))
+    .filter((/** @type {any} */ event) => !/^(alert|service)_/.test(event.type) && Date.parse(event.data.timestamp) >= Date.parse(since))
     .map((/** @type {any} */ event) => ({ ...described(event), time: timeOfDay(event.data.timestamp) }))
     .filter((/** @type {any} */ line) => isNamed || line.namespace === stack.name)
     .map((/** @type {any} */ { time, about, what, detail }) => `${time}  ${about}  ${what}${detail && `: ${detail}`}`);
@@ -128,6 +149,7 @@ export function FileNote({ stack }) {
   const names = (/** @type {string[]} */ states) => steps.filter((step) => states.includes(step.state)).map((step) => step.service.name).join(", ");
   const [missed, failing, coming] = [names(["failed", "rolled_back"]), names(["failing"]), names(["deploying"])];
   const details = html`<a href=${to("stacks", stack.name)}>View the deploy</a>`;
+  if (["rolling_back", "rolled_back"].includes(stack.last_deploy?.status)) return html`<p class="problem" role="note">This file is not what is running: deploy #${stack.last_deploy.number} was rolled back. ${details}</p>`;
   if (missed) return html`<p class="problem" role="note">This file is not what is running: the update of ${missed} did not complete. ${details}</p>`;
   if (failing) return html`<p class="caution" role="note">This file is deployed, but not all services are running: ${failing}. ${details}</p>`;
   return coming && html`<p class="caution" role="note">This file is still being deployed: ${coming}. ${details}</p>`;

@@ -11,12 +11,21 @@ import { Sync } from "./source.js";
 const SHOWN = 12;
 const ADDRESSES = 3;
 
+/** By the status of a stack's last deploy. @type {Record<string, string>} */
+const DEPLOY_WORDS = { queued: "deploying", applying: "deploying", finishing: "deploying", rolling_back: "rolling back", rolled_back: "deploy rolled back", failed: "deploy failed" };
+
+/** What the stack's status does not say about its last deploy; "" if nothing. @param {any} stack */
+export function describeDeploy(stack) {
+  const word = stack.failed_updates.length ? "deploy failed" : (DEPLOY_WORDS[stack.last_deploy?.status] ?? "");
+  return word === stack.status ? "" : word;
+}
+
 /** Services that were rolled back run, but the stack is not what was asked for. @param {{stack: any}} props */
 export const StackStatus = ({ stack }) =>
-  html`<span class="states"><${Status} of=${stack.status} />${stack.failed_updates.length > 0 && html`<${Status} of="deploy failed" tone="bad" />`}${stack.source && html`<${Sync} source=${stack.source} />`}</span>`;
+  html`<span class="states"><${Status} of=${stack.status} />${describeDeploy(stack) && html`<${Status} of=${describeDeploy(stack)} tone=${describeDeploy(stack) === "deploy failed" ? "bad" : "busy"} />`}${stack.source && html`<${Sync} source=${stack.source} />`}</span>`;
 
 /** @param {any} stack */
-const isWell = (stack) => ["running", "scaled_down"].includes(stack.status) && !stack.failed_updates.length;
+const isWell = (stack) => ["running", "scaled_down"].includes(stack.status) && !describeDeploy(stack);
 
 /** Those that need attention come first. @param {{stacks: any[], apps: any[], alerts: any[]}} props */
 export function Sites({ stacks, apps, alerts }) {

@@ -1,0 +1,141 @@
+"""The dashboard's deploys are all or nothing, and a stack's page shows their progress and their history."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+import yaml
+from playwright.sync_api import expect
+
+from consensus.outcomes import refuse_level
+from tests.dashboard.conftest import MARKUP
+from tests.support.browser import faults, load
+
+pytestmark = pytest.mark.browser
+
+BROKEN = {"image": "busybox", "command": ["sh", "-c", f"echo '{MARKUP}'; exit 3"]}
+
+
+def service(version, **keys):
+    return {"image": "busybox", "command": ["sleep", "600"], "environment": {"VERSION": str(version)}, **keys}
+
+
+def read_versions(cluster, stack):
+    with cluster.client(1) as client:
+        names = [each["name"] for each in client.get(f"/api/stacks/{stack}?consistent=true").json()["data"]["services"]]
+        apps = {name: client.get(f"/api/apps/{name}?namespace={stack}").json()["data"] for name in names}
+    return {name: app["env"].get("VERSION") for name, app in apps.items()}
+
+
+def plan(page, **services):
+    page.get_by_label("File", exact=True).fill(yaml.safe_dump({"services": services}))
+    page.get_by_role("button", name="Show the plan").click()
+
+
+def deploy(page, **services):
+    plan(page, **services)
+    page.get_by_role("button", name="Deploy", exact=True).click()
+
+
+def open_tab(page, name):
+    page.get_by_role("navigation", name="Parts of this page").get_by_role("link", name=name).click()
+
+
+@pytest.fixture
+def stack(cluster):
+    yield "store"
+    with cluster.client(1) as client:
+        client.delete("/api/stacks/store").raise_for_status()
+
+
+def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy(open_page, cluster, stack):
+    page = open_page("deploy/compose")
+    result = page.locator(".rollout")
+    page.get_by_role("textbox", name="Stack").fill(stack)
+    deploy(page, api=service(1), web=service(1))
+    expect(result).to_contain_text("Deploy succeeded")
+
+    open_tab(page, "Compose file")
+    deploy(page, api=service(2), front=BROKEN)
+    for text in ("Deploy failed and was rolled back", "exited with code 3", MARKUP):
+        expect(result).to_contain_text(text)
+    assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
+    assert not faults(page)
+
+    open_tab(page, "Compose file")
+    never_ready = {"test": ["CMD", "false"], "interval": "1s", "start_period": "1h"}
+    deploy(page, api=service(3), web=service(1), slow=service(3, healthcheck=never_ready))
+    expect(result).to_contain_text("2 of 3 services done")
+    expect(result.locator(".outcome")).to_contain_text("slow")
+    assert not faults(page)
+    result.get_by_role("button", name="Cancel deploy").click()
+    page.get_by_role("dialog").get_by_role("button", name="Cancel deploy").click()
+    expect(result).to_contain_text("Deploy rolled back")
+    assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
+
+    open_tab(page, "Compose file")
+    deploy(page, api=service(4))
+    expect(result).to_contain_text("Deploy succeeded")
+    assert read_versions(cluster, stack) == {"api": "4"}
+
+    open_tab(page, "History")
+    rows = page.get_by_role("table", name="history").locator("tbody tr")
+    results = ["#4.*succeeded.*current.*admin.*delete web", "#3.*rolled back", "#2.*rolled back", "#1.*create api"]
+    expect(rows).to_have_text([re.compile(each) for each in results])
+    assert not faults(page)
+    page.get_by_role("link", name="#2").click()
+    load(page, page.url)
+    expect(result).to_contain_text(MARKUP)
+    expect(page.locator(".plan").first).to_contain_text("front")
+
+    open_tab(page, "History")
+    page.get_by_role("button", name="Roll back to this deploy").click()
+    page.get_by_role("dialog").get_by_role("button", name="Roll back").click()
+    page.wait_for_url(f"**/stacks/{stack}")
+    open_tab(page, "History")
+    expect(rows.first).to_have_text(re.compile("#5.*succeeded.*rollback to #1"))
+    assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
+
+
+def test_broken_settings_of_a_catalogue_app_are_rolled_back_as_a_whole(open_page, cluster, stack):
+    web = service("${RELEASE:?}", command=["sh", "-c", "test $$VERSION = 1 && exec sleep 600"])
+    files = {"store.yaml": yaml.safe_dump({"services": {"api": service("${RELEASE:?}"), "web": web}})}
+    with cluster.client(1) as client:
+        client.put("/api/catalog/sources/shops", json={"template_files": files}).raise_for_status()
+        try:
+            for query, release, verb, headline in (
+                ("", "1", "Install", "Deploy succeeded"),
+                (f"?stack={stack}", "2", "Update", "Deploy failed and was rolled back"),
+            ):
+                page = open_page(f"catalog/templates/shops/store{query}")
+                page.get_by_label("RELEASE").fill(release)
+                page.get_by_role("button", name="Show the plan").click()
+                page.get_by_role("button", name=verb, exact=True).click()
+                expect(page.locator(".rollout")).to_contain_text(headline)
+                assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
+        finally:
+            client.delete("/api/catalog/sources/shops").raise_for_status()
+
+
+def test_a_cluster_with_older_nodes_still_deploys_after_a_warning(open_page, cluster, stack):
+    def serve(socket):
+        node = socket.connect_to_server()
+
+        def ask(text):
+            message = json.loads(text)
+            if not (message.get("body") or {}).get("atomic"):
+                node.send(text)
+                return
+            error = {"code": "CONFLICT", "message": refuse_level(5, 6).message}
+            socket.send(json.dumps({"id": message["id"], "status": 409, "body": {"error": error}}))
+
+        socket.on_message(ask)
+
+    page = open_page("deploy/compose", prepare=lambda page: page.route_web_socket(re.compile("/api/requests"), serve))
+    page.get_by_role("textbox", name="Stack").fill(stack)
+    plan(page, web=service(1))
+    expect(page.locator(".plan")).to_contain_text("this deploy is applied all at once")
+    page.get_by_role("button", name="Deploy", exact=True).click()
+    expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
