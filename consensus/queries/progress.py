@@ -9,6 +9,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
+from consensus.model.wait import AwaitsApps
 from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, trust_time_s
 from consensus.queries.endings import has_ended, must_complete
 from consensus.store.state import State
@@ -170,6 +171,9 @@ def describe_hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
     unplaced = seen.unplaced
     if unplaced is None:
         return ""
+    if isinstance(unplaced.wait, AwaitsApps):
+        # The deadline moves for as long as those apps work.
+        return unplaced.placement_message
     strategy, replicas = deployment.strategy, max(1, app.spec.replicas)
     keeper = ""
     if isinstance(strategy, RollingUpdate) and not strategy.stop_first and unplaced.lacks_place:

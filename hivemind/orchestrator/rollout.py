@@ -14,7 +14,7 @@ from consensus.log.features import MEASURED_STATES
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.strategy import ABTesting, BlueGreen, Simple
-from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s
+from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, find_patience_s
 from consensus.queries.domain_health import (
     describe_trouble,
     find_project,
@@ -175,7 +175,7 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
     if seen.unplaced is not None and (why := _impossible(state, app, deployment)):
         return f"{serving}, and the others never will: {why}"
     if late:
-        since = f"no progress for {strategy.progress_deadline_s:g} s"
+        since = f"no progress for {find_patience_s(state, app, strategy):g} s"
         if seen.counted >= seen.wanted:
             return f"the old replicas have not stopped, {since}"
         blocked = "" if seen.unplaced is None else seen.unplaced.placement_message

@@ -76,7 +76,7 @@ def test_a_migration_outlasts_the_deadline_while_the_old_services_run(shop):
     waiting = {**HURRIED, **AFTER_MIGRATION}
     services = {"web": {**waiting, **checked(8, start_period="1m")}, "beat": {**HURRIED, "depends_on": ["web"]}}
     shop.deploy(1, migrate=migration(0), **services)
-    shop.deploy(2, migrate=migration(SLOW_S), **services)
+    assert "awaited until" not in shop.deploy(2, migrate=migration(SLOW_S), **services)
     assert shop.story[:3] == ["migrate2 starts", "migrate2 ends", "web2 starts"]
     assert shop.story.index("beat1 ends") < shop.story.index("beat2 starts")
     assert not {"web2 ends", "web1 starts"} & set(shop.story)
