@@ -61,6 +61,7 @@ from api.routes import (
     silences,
     single_sign_on,
     stack_deploys,
+    stack_runs,
     stacks,
     survival,
     tenants,
@@ -77,6 +78,8 @@ from api.routes import (
 
 MODULES = (
     apps,
+    # Before the stacks, which list jobs: clients have a type in the module of the first route that uses it.
+    jobs,
     stacks,
     stack_deploys,
     manifests,
@@ -89,8 +92,8 @@ MODULES = (
     deployments,
     pipelines,
     git_stacks,
+    stack_runs,
     previews,
-    jobs,
     containers,
     container_files,
     services,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 import trio
@@ -13,8 +13,10 @@ from api.containers.app_logs import LogSource
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
+from api.formats.apply.changes import Planned
 from api.formats.apply.deploying import refuse_other_users
 from api.formats.apply.execution import DeployedObject
+from api.formats.apply.stack_jobs import plan_job_starts, plan_job_stops
 from api.formats.apply.submission import replanning
 from api.formats.apply.substitutions import name_references
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
@@ -33,6 +35,7 @@ from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, answer_logs
+from api.views.job import list_stack_jobs
 from api.views.stack import (
     LABEL,
     StackDetail,
@@ -43,11 +46,11 @@ from api.views.stack import (
     stack_item,
 )
 from consensus.model.app import App
+from consensus.model.job import Job
 from consensus.model.namespace import Name, short
 from consensus.model.task import Task
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_drift import list_members
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -168,14 +171,14 @@ async def get_stack_file(call: Call) -> Response:
 
 
 async def delete_stack(call: Call) -> Response:
-    """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
+    """Delete the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files stay.
 
-    A stack from a repository stops following it, and loses its jobs, network policies and Helm release, too.
+    A stack from a repository stops following it, and loses its network policies and Helm release, too.
     """
     name, apps = call.path["stack_name"], require_visible_apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]
     detachment = plan_detachment(call.state, name)
-    jobs = [spec.name for kind, spec in list_members(call.state, name) if detachment and kind == "job"]
+    jobs = [job.name for job in list_stack_jobs(call.state, name)]
     names += [f"jobs/{short(key)}" for key in jobs]
     if call.query.boolean("volumes"):
         volumes = list_own_volumes(call, name)
@@ -214,27 +217,33 @@ def plan_detachment(state: State, stack: str) -> dict[str, Operation]:
 
 
 async def stop_stack(call: Call) -> Response:
-    """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""
+    """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start.
+
+    Its scheduled jobs are suspended, and their runs stopped.
+    """
     changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in require_visible_apps(call)}
-    return await _change_apps(call, changes, "Stack stopped successfully")
+    return await _change_apps(call, changes, plan_job_stops, "Stack stopped successfully")
 
 
 async def start_stack(call: Call) -> Response:
-    """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies."""
+    """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies.
+
+    Its scheduled jobs resume, unless its files suspend them.
+    """
 
     def is_down(app: App) -> bool:
         return _may_resume(call.state, app) or bool(list_ended_replicas(call.state, app))
 
     changes = {short(app.name): "start" if is_down(app) else "none" for app in require_visible_apps(call)}
-    return await _change_apps(call, changes, "Stack started successfully")
+    return await _change_apps(call, changes, plan_job_starts, "Stack started successfully")
 
 
 async def restart_stack(call: Call) -> Response:
-    """Replace the replicas of all apps of a stack, and start the apps that were stopped."""
+    """Replace the replicas of all apps of a stack, and start the apps and schedules that were stopped."""
     changes = {
         short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in require_visible_apps(call)
     }
-    return await _change_apps(call, changes, "Stack restarted successfully")
+    return await _change_apps(call, changes, plan_job_starts, "Stack restarted successfully")
 
 
 def _may_resume(state: State, app: App) -> bool:
@@ -244,7 +253,9 @@ def _may_resume(state: State, app: App) -> bool:
     return is_stopped(state, app) and not is_disabled
 
 
-async def _change_apps(call: Call, changes: Mapping[str, str], message: str) -> Response:
+async def _change_apps(
+    call: Call, changes: Mapping[str, str], plan_jobs: Callable[[State, str], Iterable[Planned]], message: str
+) -> Response:
     """Stop, start or restart apps of the stack as one change. `changes`: one of these verbs or `none`, by app."""
     name = call.path["stack_name"]
     # Also where there is nothing to do.
@@ -256,20 +267,24 @@ async def _change_apps(call: Call, changes: Mapping[str, str], message: str) -> 
         for app, verb in changes.items()
         if verb != "none"
     }
-    if operations:
-        await run_atomically(call, list(operations.values()), titles=list(operations))
+    jobs = list(plan_jobs(call.state, name))
+    steps = [*operations.items(), *((f"job {job.name}", each) for job in jobs for each in job.follow_ups)]
+    if steps:
+        await run_atomically(call, [each for _, each in steps], titles=[title for title, _ in steps])
     objects = [DeployedObject(kind="app", name=app, change=verb) for app, verb in changes.items()]
+    objects += [DeployedObject(kind="job", name=job.name, change=job.verb) for job in jobs]
     return Response(StackAnswer(name=name, message=message, objects=objects, warnings=[]))
 
 
 async def get_stack_logs(call: Call) -> Response | Raw | Stream:
-    """Get the logs of all apps of a stack."""
+    """Get the logs of all apps and jobs of a stack."""
     require_visible_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in(Need(Access.VIEW, "logs:read"), name)
 
     def tasks(state: State) -> list[Task]:
-        return [task for app in apps_by_stack(state).get(name, ()) for task in state.list_app_tasks(app.name)]
+        owners: list[App | Job] = [*apps_by_stack(state).get(name, ()), *list_stack_jobs(state, name)]
+        return [task for owner in owners for task in state.list_app_tasks(owner.name)]
 
     source = LogSource(tasks, lambda state: name not in apps_by_stack(state))
     apps = [(app.spec.namespace, short(app.name)) for app in apps_by_stack(call.state).get(name, ())]

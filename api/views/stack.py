@@ -9,12 +9,14 @@ from msgspec import Struct, field
 
 from api.views.app import AppItem, app_item
 from api.views.domain import make_url
+from api.views.job import JobItem, job_item, list_stack_jobs
 from api.views.on_demand import OnDemand
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_source import StackSource, describe_source
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.queries.domain_health import describe_trouble, list_lasting_troubles
@@ -72,12 +74,14 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         can_revert: whether its last deploy can be taken back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
+        jobs: its jobs, such as the services with a schedule.
     """
 
     services: list[AppItem]
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)
     watched_apps: list[str] = field(default_factory=list)
+    jobs: list[JobItem] = field(default_factory=list)
 
 
 _WELL = ("running", "completed", "scaled_down")
@@ -86,18 +90,22 @@ _UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def list_stack_names(state: State) -> list[str]:
-    return sorted({*list_git_stacks(state), *state.list_terms(lookups.APPS_BY_STACK)})
+    return sorted(
+        {*list_git_stacks(state), *state.list_terms(lookups.APPS_BY_STACK), *state.list_terms(lookups.JOBS_BY_STACK)}
+    )
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
     """The apps of each stack, by name. A label counts only in the namespace that it names.
 
-    A stack that follows a repository exists without apps, too, such as before its first deploy.
+    A stack that follows a repository exists without apps, too, such as before its first deploy. So does one
+    that has only jobs.
     """
 
     def find(name: str) -> list[App] | None:
         apps = [state.apps[key] for key in state.find(lookups.APPS_BY_STACK, name)]
-        return apps if apps or state.get_members(lookups.GIT_STACKS, name) else None
+        exists = apps or state.get_members(lookups.GIT_STACKS, name) or state.get_members(lookups.JOBS_BY_STACK, name)
+        return apps if exists else None
 
     return OnDemand(find, lambda: list_stack_names(state))
 
@@ -151,20 +159,25 @@ def _describe_empty_stack(
     )
 
 
-def _decide_status(state: State, apps: Sequence[App], statuses: Sequence[str], *, has_trouble: bool) -> str:
+def _decide_status(
+    state: State, apps: Sequence[App], jobs: Sequence[Job], statuses: Sequence[str], *, has_trouble: bool
+) -> str:
     """An app whose file asks for no replicas is as it should be. An app that a person has stopped is not."""
     if unwell := [each for each in statuses if each not in _WELL]:
         return unwell[0]
-    if "scaled_down" in statuses and "running" not in statuses:
+    is_paused = any(job.is_paused for job in jobs)
+    is_scheduled = any(job.spec.schedule and not job.spec.suspended for job in jobs)
+    if ("scaled_down" in statuses or is_paused) and "running" not in statuses and not is_scheduled:
         return "scaled_down"
-    if any(app.name in state.stopped_apps for app in apps):
+    if is_paused or any(app.name in state.stopped_apps for app in apps):
         return "partly_stopped"
     return "degraded" if has_trouble else "running"
 
 
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
     source = describe_source(state, name)
-    if not apps:
+    jobs = list_stack_jobs(state, name)
+    if not (apps or jobs):
         return _describe_empty_stack(state, name, source, now_s, deploy_watch_s)
     files = find_files_secret(state, name)
     stored_at_s, checkpoint = 0.0 if files is None else files.updated_at_s, state.last_deploys.get(name)
@@ -173,7 +186,10 @@ def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, dep
     stored_at_s = stored_at_s if failure is None else failure.began_at_s
     deployments = _list_last_deployments(state, apps, stored_at_s)
     ids = [each.id for each in deployments]
-    deployed_at_s = max(stored_at_s, *(each.created_at_s for each in deployments), *(app.created_at_s for app in apps))
+    members: list[App | Job] = [*apps, *jobs]
+    deployed_at_s = max(
+        stored_at_s, *(each.created_at_s for each in deployments), *(each.created_at_s for each in members)
+    )
     new = [app for app in apps if app.created_at_s >= deployed_at_s]
     services = [app_item(state, app) for app in apps]
     statuses = [service.status for service in services]
@@ -184,13 +200,14 @@ def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, dep
         name=name,
         apps=len(services),
         running_apps=statuses.count("running") + statuses.count("completed"),
-        status=_decide_status(state, apps, statuses, has_trouble=bool(message)),
+        status=_decide_status(state, apps, jobs, statuses, has_trouble=bool(message)),
         urls=[make_url(state, route) for route in islice(routes, _MOST_URLS)],
         message=message,
         protection=rate_protection(state, apps),
         can_revert=checkpoint is not None and not checkpoint.is_spent,
-        updated_at=format_utc(max(app.updated_at_s for app in apps)),
+        updated_at=format_utc(max(each.updated_at_s for each in members)),
         services=services,
+        jobs=[job_item(state, job) for job in jobs],
         failed_updates=sorted(
             {*(short(app.name) for app in apps if app.failed_rollout in ids), *(failure.names if failure else ())}
         ),

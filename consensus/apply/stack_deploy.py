@@ -127,7 +127,7 @@ def _list_members(state: State, table: str, stack: str) -> list[Any]:
 def _capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
     """Return the members of the stack as they will be when its rollouts and the `pending` changes are done."""
     apps = (find_coming_spec(state, app) for app in _list_members(state, "apps", stack))
-    jobs = (job.spec for job in _list_members(state, "jobs", stack))
+    jobs = (job.unpaused_spec for job in _list_members(state, "jobs", stack))
     files = find_row(state, "secrets", stack, STACK_LABEL)
     return ReplacedObjects(
         apps=_overlay(

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
-from msgspec.structs import fields
+from msgspec.structs import fields, replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency, dependency_problems
@@ -147,3 +147,8 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def name(self) -> str:
         return self.spec.name
+
+    @property
+    def unpaused_spec(self) -> JobSpec:
+        """The spec for a rollback. With the pause in it, starting the stack would not resume the job."""
+        return replace(self.spec, suspended=False) if self.is_paused else self.spec

@@ -34,6 +34,8 @@ _USED_BY = {
     "mount_options": ("nfs", "network"),
 }
 _NEEDED_BY = {"path": ("hostpath", "nfs", "network"), "server": ("nfs", "network"), "filesystem": ("network",)}
+COMPOSE_NAME_LABEL = "hivemind.compose-name"
+"""The label of a stack's volume with the name that it would have under docker compose."""
 
 
 class ServerAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -19,6 +19,7 @@ from consensus.model.image import repository
 from consensus.model.image_pin import images_of
 from consensus.model.namespace import short, split
 from consensus.model.versions import HELM_KIND, Versioned, find_object_key
+from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.model.workload import WorkloadSpec
 from consensus.store.persistent_map import EMPTY, Map
 
@@ -201,6 +202,9 @@ POLICIES_BY_SELECTED_NAMESPACE: Lookup[str] = _declare(
     "network_policies", "selected namespace", lambda _, row: (row.selector.within(row.namespace).only_namespace,)
 )
 """By None if they select containers of all namespaces."""
+VOLUMES_BY_COMPOSE_NAME: Lookup[str] = _declare(
+    "volumes", "compose name", lambda _, row: filter(None, (row.labels.get(COMPOSE_NAME_LABEL),))
+)
 REMOTE_VOLUMES: Lookup[str] = _declare("volumes", "remoteness", lambda _, row: (True,) if row.is_remote else ())
 DEPLOYMENTS_BY_APP: Lookup[str] = _declare("deployments", "app", lambda _, row: (row.app,))
 DEPLOYMENTS_BY_END: Lookup[str] = _declare("deployments", "end", lambda _, row: (row.status.finished,))

@@ -13,9 +13,11 @@ from consensus.model.image import digest_in, repository
 from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, INSPECT_TIMEOUT_S
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.engine.image_facts import ImageFacts, fetch_facts
+from runtime.engine.image_facts import ImageFacts, fetch_facts, read_configuration
 from runtime.engine.registry_client import RegistryClient, RegistryError
 from runtime.engine.registry_login import RegistryLogins
+from runtime.registry.content import Content
+from runtime.registry.reading import BlobUnavailable
 
 log = structlog.get_logger()
 
@@ -23,9 +25,17 @@ _MOST_CACHED = 256
 
 
 class ImageInspector:
-    """Implements `api.deps.InspectImage`. `name_on_engine` is that of `ImagePulls`."""
+    """Implements `api.deps.InspectImage`. `name_on_engine` is that of `ImagePulls`, and `held` has the images
+    of the cluster itself."""
 
-    def __init__(self, engine: Engine, logins: RegistryLogins, name_on_engine: Callable[[str, str], str]) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        logins: RegistryLogins,
+        name_on_engine: Callable[[str, str], str],
+        held: Content | None = None,
+    ) -> None:
+        self._held = held
         self._engine = engine
         self._logins = logins
         self._name_on_engine = name_on_engine
@@ -35,7 +45,13 @@ class ImageInspector:
     async def __call__(self, image: str, namespace: str) -> ImageFacts | None:
         with trio.move_on_after(INSPECT_TIMEOUT_S), suppress(EngineError):
             local = await self._engine.ensure_image(self._name_on_engine(image, namespace), policy="never")
-            return ImageFacts(volumes=local.volumes, ports=local.ports, env=local.env)
+            return ImageFacts(
+                volumes=local.volumes,
+                ports=local.ports,
+                env=local.env,
+                entrypoint=local.entrypoint,
+                command=local.command,
+            )
         key = image, namespace
         if key not in self._cache and digest_in(image) and (facts := await self._fetch(image, namespace)) is not None:
             self._cache[key] = facts
@@ -47,11 +63,14 @@ class ImageInspector:
         host, _, path = repository(image).partition("/")
         try:
             with trio.fail_after(ANSWER_TIMEOUT_S):
+                content = self._held and await self._held.read_configuration(namespace, digest_in(image))
+                if content:
+                    return read_configuration(content)
                 login = await self._logins.login_for(image, namespace)
                 given = (None, None) if login is None else (login.username, login.password)
                 async with httpx2.AsyncClient(timeout=None) as http:
                     return await fetch_facts(RegistryClient(http, host, *given, patience_s=0.0), path, digest_in(image))
-        except (RegistryError, EngineError, trio.TooSlowError, httpx2.InvalidURL, ValueError) as error:
+        except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, httpx2.InvalidURL, ValueError) as error:
             # The last two: the environment names a proxy that the HTTP client cannot use.
             log.warning("image_not_inspected", image=image, reason=str(error) or "the registry did not answer in time")
             return None

@@ -18,6 +18,7 @@ image_build.py      builds one image on a node
 input_files.py      reads paths, standard input and URLs
 manifests.py        reads Kubernetes manifests
 older_nodes.py      deploys to nodes that refuse newer fields
+one_off.py          prepares a one-off container of a service from the project's files
 project.py          prepares and submits a compose project, or plans that
 project_files.py    reads a compose project with the local files that it mounts
 services.py         which services of a compose project are deployed, and with how many replicas

@@ -20,7 +20,16 @@ _OVERRIDES = (
 def find_default_files(environment: Mapping[str, str]) -> list[Path]:
     """Find the files as docker compose does: COMPOSE_FILE, also in .env, or else compose.yaml with its override,
     here or further up."""
-    from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+    from api.formats.compose.loader.loading import FILE_NAMES
+
+    if found := list_default_files(environment):
+        return found
+    raise InvalidInput(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
+
+
+def list_default_files(environment: Mapping[str, str]) -> list[Path]:
+    """As `find_default_files`, but return nothing if there are none."""
+    from api.formats.compose.loader.loading import read_project_variables
 
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
     if given := variables.get("COMPOSE_FILE"):
@@ -28,7 +37,7 @@ def find_default_files(environment: Mapping[str, str]) -> list[Path]:
     for folder in (Path.cwd(), *Path.cwd().parents):
         if found := find_files_in(folder):
             return found
-    raise InvalidInput(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
+    return []
 
 
 def find_files_in(folder: Path) -> list[Path]:

@@ -63,7 +63,7 @@ def deploy_project(
     # Edits of folders cannot be rolled back. The check also says which services will wait for paths of the nodes.
     apps = check(project, report) if project.folders or has_binds or force_recreate else set()
     has_folders = project.folders or choices.overwrite or choices.keep
-    copied, readers = _update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
+    copied, readers = update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
     # Not every service is an app: some are sidecars, and Traefik is replaced by routes.
     restart = sorted(apps if force_recreate else apps & readers)
     send = partial(_put, connection, project, report, prune=prune, pull=pull, source=source)
@@ -95,7 +95,7 @@ def plan_project(
     mark_unbuilt_images(answer)
     _note_differences(answer, report)
     if project.folders:
-        _add_folder_changes(answer, *_update_folders(own, project, choices, report, dry_run=True))
+        _add_folder_changes(answer, *update_folders(own, project, choices, report, dry_run=True))
     return answer
 
 
@@ -104,7 +104,7 @@ async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
         await client.post("/restart", {"name": name})
 
 
-def _update_folders(
+def update_folders(
     connection: Connection, project: Project, choices: ConflictChoices, report: Report, *, dry_run: bool
 ) -> tuple[dict[str, str], set[str]]:
     """Bring the project's files to their volumes.

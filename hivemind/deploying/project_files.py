@@ -28,6 +28,7 @@ def read_project(
     connection: Connection | None = None,
     *,
     report: Report,
+    target: str = "",
     environment: Mapping[str, str] = os.environ,
     read_file: Callable[[Path], bytes] = read,
     keyring: Keyring | None = None,
@@ -37,7 +38,7 @@ def read_project(
 
     With `connection`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
     before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
-    Raises InvalidInput.
+    `target` is a service whose profiles are chosen, too. Raises InvalidInput.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
@@ -64,6 +65,7 @@ def read_project(
             env_files=env_files or None,
             name=name,
             profiles=profiles,
+            target=target,
         )
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)

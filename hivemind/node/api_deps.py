@@ -89,7 +89,7 @@ def make_api_deps(
         explain_homeless=explain_homeless,
         plan_deploy=Planner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
-        inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine),
+        inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine, images.content),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,
         urls=urls,

@@ -271,6 +271,7 @@ class ImageRef(Struct, frozen=True, kw_only=True):
         volumes: the paths of its `VOLUME` instructions.
         ports: the TCP ports of its `EXPOSE` instructions, the lowest first.
         env: its variables whose names begin with PG, which describe a PostgreSQL.
+        entrypoint, command: its `ENTRYPOINT` and `CMD`.
     """
 
     image_id: str
@@ -281,6 +282,8 @@ class ImageRef(Struct, frozen=True, kw_only=True):
     volumes: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     env: Mapping[str, str] = {}
+    entrypoint: tuple[str, ...] = ()
+    command: tuple[str, ...] = ()
 
 
 class StoredImage(Struct, frozen=True, kw_only=True):

@@ -19,17 +19,22 @@ class ImageFacts(Struct, frozen=True, kw_only=True):
         volumes: the paths of its `VOLUME` instructions.
         ports: the TCP ports of its `EXPOSE` instructions, the lowest first.
         env: its variables whose names begin with PG, which describe a PostgreSQL.
+        entrypoint, command: its `ENTRYPOINT` and `CMD`.
     """
 
     volumes: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     env: Mapping[str, str] = {}
+    entrypoint: tuple[str, ...] = ()
+    command: tuple[str, ...] = ()
 
 
 class _Process(Struct, frozen=True, rename="pascal"):
     volumes: dict[str, Any] | None = None
     exposed_ports: dict[str, Any] | None = None
     env: list[str] | None = None
+    entrypoint: list[str] | None = None
+    cmd: list[str] | None = None
 
 
 class _Config(Struct, frozen=True):
@@ -56,9 +61,14 @@ async def fetch_facts(client: RegistryClient, repository: str, digest: str) -> I
         manifest = await client.fetch_manifest(repository, inner[0].digest)
     if manifest.config is None:
         raise RegistryError("has no Linux image with this name")
-    content = await client.fetch_blob(repository, manifest.config, max_bytes=MAX_DOCUMENT_BYTES)
+    return read_configuration(await client.fetch_blob(repository, manifest.config, max_bytes=MAX_DOCUMENT_BYTES))
+
+
+def read_configuration(content: bytes) -> ImageFacts:
+    """Return the facts in an image's configuration. Raises RegistryError."""
     try:
         process = msgspec.json.decode(content, type=_Config).config or _Process()
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise RegistryError(f"sent no valid image configuration: {error}") from None
-    return parse_facts(process.volumes, process.exposed_ports, process.env)
+    facts = parse_facts(process.volumes, process.exposed_ports, process.env)
+    return msgspec.structs.replace(facts, entrypoint=tuple(process.entrypoint or ()), command=tuple(process.cmd or ()))

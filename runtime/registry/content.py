@@ -212,6 +212,17 @@ class Content:
             del self._sizes[next(iter(self._sizes))]
         return data
 
+    async def read_configuration(self, namespace: str, digest: str) -> bytes | None:
+        """Return the configuration of an image, or of the first one in an index; None if the cluster lacks it.
+
+        Raises BlobUnavailable.
+        """
+        data = await self.manifest(namespace, digest)
+        if data is not None and (inner := parsed(data).inner):
+            data = await self.manifest(namespace, inner[0].digest)
+        config = None if data is None else parsed(data).config
+        return None if config is None else await self._small(namespace, config.digest)
+
     async def _small(self, namespace: str, digest: str) -> bytes | None:
         """A blob that is not larger than a manifest may be; None if there is none. Raises BlobUnavailable."""
         async with self.open(namespace, digest) as blob:

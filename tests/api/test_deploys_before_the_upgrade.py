@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import NAMES_PER_NAMESPACE
+from consensus.log.features import NAMES_PER_NAMESPACE, SCHEDULED_SERVICES
+from tests.api.conftest import Client
 
 
 @pytest.fixture
@@ -36,3 +37,21 @@ async def test_deploys_wait_for_the_upgrade(method: str, path: str, body: Any, a
         " until all of its nodes are upgraded",
     )
     assert (await admin.get("/apps"))["apps"] == []
+
+
+async def test_a_schedule_is_refused_and_a_partial_prefix_is_named_at_level_5(make_world: Any) -> None:
+    world = make_world()
+    await world.found(feature_level=SCHEDULED_SERVICES - 1)
+    admin = Client(world, await world.login())
+
+    async def deploy(extension: Any) -> Any:
+        return await admin.send(
+            "PUT", "/stacks/s", {"compose": {"services": {"a": {"image": "a", "x-hivemind": extension}}}}
+        )
+
+    status, answer = await deploy({"schedule": "@daily"})
+    assert (status, len(world.fsm.state.jobs)) == (400, 0)
+    assert "services.a.x-hivemind.schedule: needs all nodes upgraded" in answer["message"]
+    status, answer = await deploy({"routes": [{"domain": "a.test", "port": 80, "path": "/a/b", "strip_prefix": "/a"}]})
+    assert status == 200
+    assert any("strip_prefix is ignored" in each for each in answer["warnings"])

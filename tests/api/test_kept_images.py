@@ -236,3 +236,21 @@ async def test_only_a_stack_from_a_template_is_upgraded() -> None:
     for name, expected in (("book", 409), ("none", 404), ("No!", 400)):
         status, error = await site.admin.send("POST", "/catalog/upgrade", {"name": name})
         assert (status, error["message"][:5]) == (expected, "name:")
+
+
+@POLICIES
+async def test_a_scheduled_service_has_the_digest_of_its_stack(policy: str) -> None:
+    file = FILE + "  bill: {image: app, pull_policy: POLICY, x-hivemind: {schedule: '@daily'}}\n"
+    site = await Site().open(policy, is_template=False, file=file)
+    assert [job.spec.image_digest for job in site.world.fsm.state.jobs.values()] == [OLD]
+    await site.change("B=1", "B=2")
+    assert [job.spec.image_digest for job in site.world.fsm.state.jobs.values()] == [NEW]
+
+
+@pytest.mark.parametrize(("edit", "pull", "digest"), [("B=1", False, OLD), ("B=2", False, NEW), ("B=1", True, NEW)])
+async def test_a_one_off_has_the_digest_that_a_deploy_would_run(edit: str, pull: bool, digest: str) -> None:
+    site = await Site().open(is_template=False)
+    read = await site.send("POST", "/stacks/book/compose", {"file": site.file.replace("B=1", edit)})
+    body = {"compose": read["compose"], "service": "web", "pull": pull}
+    assert (await site.send("POST", "/stacks/book/prepare-run", body))["spec"]["image_digest"] == digest
+    assert (site.digests, len(site.world.fsm.state.deployments)) == ({OLD}, 0)

@@ -458,3 +458,13 @@ def test_the_names_of_previews_are_distinct_labels_of_domains():
     names = {name_preview(stack, 12345) for stack in ("a-b", "a.b", "a_b", "x" * 62, "x" * 63)}
     assert len(names) == 5
     assert all(len(name) <= 63 and name.replace("-", "").isalnum() for name in names)
+
+
+async def test_a_scheduled_service_comes_and_goes_with_its_preview(shop):
+    await shop.send(github())
+    services = {"bill": {"image": "nginx:1", "x-hivemind": {"schedule": "@daily"}}}
+    await shop.must("PUT", "/stacks/shop-pr-7", {"compose": {"services": services}})
+    assert [(job.spec.namespace, job.spec.suspended) for job in shop.state.jobs.values()] == [("shop-pr-7", False)]
+    await shop.send(github(state="closed", after_s=9))
+    await shop.settle()
+    assert shop.list_rows("shop-pr-7") == []

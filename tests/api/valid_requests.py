@@ -235,6 +235,7 @@ _CASES = {
     "GET /stacks/{stack_name}/file": Case(name="demo"),
     "POST /stacks/{stack_name}/start": Case(before=[("POST", "/stacks/shop/stop")]),
     "POST /stacks/{stack_name}/compose": Case({"file": "services: {front: {image: 'web:1'}}"}, "new"),
+    "POST /stacks/{stack_name}/prepare-run": Case({"compose": COMPOSE, "service": "front"}, "new"),
     "POST /stacks/{stack_name}/revert": Case(
         {"checkpoint": "$checkpoint"},
         before=[("PUT", "/stacks/shop", {"compose": {"services": {"front": {"image": "web:2"}}}})],

@@ -264,6 +264,9 @@ def _documents(scene: Scene) -> dict[str, Any]:
         "POST /stacks/{stack_name}/deploys/{number}/cancel": of_deploy(None),
         "POST /stacks/{stack_name}/deploys/{number}/redeploy": of_deploy({"timeout": 60}),
         "POST /stacks/{stack_name}/compose": compose_file,
+        "POST /stacks/{stack_name}/prepare-run": lambda name: Write(
+            {"compose": stack(name).body["compose"], "service": "web"}, [name]
+        ),
         "POST /manifests": manifests,
         "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),
         **_noun(

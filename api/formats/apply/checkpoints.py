@@ -37,7 +37,7 @@ def make_checkpoint(
 
     `extends`: whether the stack's checkpoint stays the rollback target. `has_more`: whether further changes follow.
     """
-    if all(kind != "app" for kind, _ in list_members(state, stack)):
+    if all(kind == "network-policy" for kind, _ in list_members(state, stack)):
         return None
     names = list_names(planned)
     known, is_changing = state.last_deploys.get(stack), any(names.values())
@@ -79,7 +79,7 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
     files = find_files_secret(state, stack)
     return ReplacedObjects(
         apps={name: app and as_written(state, app.spec, pins=True) for name, app in apps.items()},
-        jobs={name: job and as_written(state, job.spec) for name, job in jobs.items()},
+        jobs={name: job and as_written(state, job.unpaused_spec) for name, job in jobs.items()},
         policies={name: state.network_policies.get(name) for name in names["network-policy"]},
         down=[name for name, app in apps.items() if app is not None and is_down(state, app)],
         files_version=0 if files is None else files.version,

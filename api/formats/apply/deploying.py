@@ -19,6 +19,7 @@ from api.formats.apply.fields import PlanFields
 from api.formats.apply.free_ports import assign_free_ports
 from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
+from api.formats.apply.outdated_jobs import note_outdated_jobs
 from api.formats.apply.previews import adapt_to_preview
 from api.formats.apply.secret_rows import find_secret
 from api.formats.apply.stages import Plan
@@ -85,6 +86,54 @@ async def deploy(
     Raises:
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
     """
+    whole, image_warnings = await prepare(
+        call,
+        namespace,
+        wanted,
+        secret_variables=secret_variables,
+        owner=owner,
+        prune=prune,
+        dry_run=dry_run,
+        submission=submission,
+    )
+    state, wanted, planned = whole.state, whole.wanted, whole.changes
+    is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
+    if dry_run:
+        await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
+        fields = await _prepare_fields(call, state, namespace, wanted, planned)
+        objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
+        done = Deployed(objects, [])
+    elif is_of_stack and state.feature_level >= WHOLE_DEPLOYS:
+        done = await submit(call, whole, submission, more)
+    else:
+        done = await execute(call, planned, more)
+    specs = [each.spec for each in planned if each.spec is not None]
+    # Networks that a file declares have a note; the other services are in the one of their stack.
+    ignored = [
+        *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
+        *warn_of_placement(call.state, specs),
+        *warn_of_domain_ports(call, specs),
+        *warn_of_host_mode(call.state, specs),
+        *await warn_of_loss(call, state, wanted.apps.values()),
+    ]
+    of_images = [*image_warnings, *call.image_warnings]
+    outdated = note_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
+    notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
+    return replace(done, warnings=[*map(str, notes), *done.warnings, *of_images, *ignored])
+
+
+async def prepare(
+    call: Call,
+    namespace: str,
+    wanted: Wanted,
+    *,
+    secret_variables: Variables,
+    owner: Owner | None,
+    prune: bool = False,
+    dry_run: bool = False,
+    submission: Submission = UNRECORDED,
+) -> tuple[Plan, list[str]]:
+    """Return the plan that `deploy` carries out, and the warnings about its images. Raises ApiError."""
     if call.state.feature_level < NAMES_PER_NAMESPACE:
         raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan tells which apps there are, and whether their variables have the given values.
@@ -111,7 +160,9 @@ async def deploy(
     suggests = dry_run and submission.mode == "immediate" and call.state.feature_level >= DATABASES
     suggestions = wanted.suggestions if suggests else ()
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes, *suggestions))
-    wanted = replace(wanted, jobs={name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()})
+    if not wanted.pins_jobs:
+        jobs = {name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()}
+        wanted = replace(wanted, jobs=jobs)
     if stage == "last":
         # What the first stage has begun must not begin again.
         wanted = replace(wanted, starts=False, restarts=frozenset(), repeated=frozenset())
@@ -140,29 +191,7 @@ async def deploy(
         return [each.complete_body(lambda spec: spec) for each in planned]
 
     planned = await trio.to_thread.run_sync(complete, planned)
-    is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
-    whole = Plan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted)))
-    if dry_run:
-        await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
-        fields = await _prepare_fields(call, state, namespace, wanted, planned)
-        objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
-        done = Deployed(objects, [])
-    elif is_of_stack and state.feature_level >= WHOLE_DEPLOYS:
-        done = await submit(call, whole, submission, more)
-    else:
-        done = await execute(call, planned, more)
-    specs = [each.spec for each in planned if each.spec is not None]
-    # Networks that a file declares have a note; the other services are in the one of their stack.
-    ignored = [
-        *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
-        *warn_of_placement(call.state, specs),
-        *warn_of_domain_ports(call, specs),
-        *warn_of_host_mode(call.state, specs),
-        *await warn_of_loss(call, state, wanted.apps.values()),
-    ]
-    of_images = [*pinned.warnings, *call.image_warnings]
-    notes = [*note_takeovers(namespace, planned), *wanted.notes]
-    return replace(done, warnings=[*map(str, notes), *done.warnings, *of_images, *ignored])
+    return Plan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted))), pinned.warnings
 
 
 async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variables) -> Wanted:

@@ -71,7 +71,7 @@ def _advise(job: JobSpec, used: _Container, new: _Container) -> str:
     image = new.image.removesuffix(f"@sha256:{'0' * 64}")
     update = f"hivemind job update {in_command(job.name, job.namespace)}"
     way = f"`{update} --image {shlex.quote(image)}`" if used is job else f"`{update} --file FILE` with {image}"
-    text = f"still uses the old image {used.image}; after the deploy, {way} updates it"
+    text = f"still uses the replaced image {used.image}; after the deploy, {way} updates it"
     if job.schedule is None:
         return text
     return f"{text}. To deploy it with the stack, make it a service with a schedule: see `hivemind help scheduled-jobs`"

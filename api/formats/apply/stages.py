@@ -54,7 +54,9 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
         return None
     present = {name: as_written(state, spec) for name, spec in stored.items()}
     changing = {name: spec for name, spec in wanted.apps.items() if name in keys}
-    leaving = {name for name, old in present.items() if name not in changing and _may_stay(old, changing, present)}
+    # A successor of the other kind needs the name at once.
+    names = wanted.apps.keys() | wanted.jobs.keys()
+    leaving = {name for name, old in present.items() if name not in names and _may_stay(old, changing, present)}
     apps, held = dict(wanted.apps), Entrances.of(*(present[name] for name in leaving))
     for name, moving in list_moving(present, changing).items():
         if name not in changing:
@@ -73,7 +75,7 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     spared = {
         (each.kind, each.name)
         for each in planned
-        if each.verb == "delete" and (each.name in leaving if each.kind == "app" else each.name not in wanted.jobs)
+        if each.verb == "delete" and (each.name in leaving if each.kind == "app" else each.name not in names)
     }
     changed = {("app", name) for name in changing if apps[name] is not changing[name]}
     if not (deferred := [each for each in planned if (each.kind, each.name) in spared | changed]):

@@ -15,6 +15,7 @@ image_updates.py     `image_updates` of services, and at the top of a compose fi
 model.py             the project as ``docker compose config --format json`` prints it
 networks.py          the networks of a compose project, and who is in them
 node_paths.py        warnings about the paths of nodes that services mount
+one_off.py           prepares a one-off container of a service, as `docker compose run` does
 other_keys.py        notes on the keys of a compose service that are not honoured
 project.py           turns a compose project into the objects of a stack
 reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too
@@ -25,6 +26,7 @@ routes.py            the routes of services: those in `x-hivemind`, or else what
 schedules.py         services with a schedule, which become jobs
 service.py           turns a service of a compose file into an app
 shared_network.py    joins services that share one network
+shared_volumes.py    warnings about volumes that projects would share under docker compose
 stack_variables.py   the variables that the files of a stack get from git's settings and from secrets
 stored_files.py      the files that a stack was deployed from
 stored_variables.py  the secret variables that a stack keeps for its files

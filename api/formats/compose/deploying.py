@@ -30,10 +30,13 @@ from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
+from api.formats.compose.schedules import check_level
+from api.formats.compose.shared_volumes import note_namesakes
 from api.formats.compose.stored_files import plan_storage
 from api.formats.compose.strangers import spare_strangers
 from api.formats.compose.volume_names import apply_volume_names
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
+from api.resources.names import get_read_need
 from api.views.stack import (
     FOLDER_LABEL,
     LABEL,
@@ -132,12 +135,13 @@ async def _deploy_once(
 ) -> StackAnswer:
     # In a thread, because hundreds of services take longer than the event loop may be held.
     objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
-    if not (objects.apps or objects.refusals):
+    if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     # The build itself would be refused, which a dry run must predict.
     for service, given in body.compose.get("services", {}).items():
         refuse_any_reference(given.get("build"), f"services.{service}.build")
-    objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.apps.values())))
+    namesakes = note_namesakes(call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds)
+    objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.workloads), *namesakes))
     restarts = frozenset(service.lower() for service in body.restart)
     if unknown := sorted(restarts - {service.lower() for service in body.compose.get("services", ())}):
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
@@ -169,7 +173,7 @@ async def _deploy_once(
         raise Conflict(f"{translate(errors).message}; {advice}") from None
     warnings += [advice] if strangers else []
     # Only now: the deploy has checked that the user may mount paths of nodes.
-    warnings += await warn_of_node_paths(call, objects.apps.values())
+    warnings += await warn_of_node_paths(call, objects.workloads)
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
         warnings.append(
             f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
@@ -199,7 +203,8 @@ def translate_stack(state: State, compose: Mapping[str, Any], stack: str) -> Wan
         raise InvalidRequest(f"compose: {error}") from None
     project, notes = apply_volume_names(state, project, stack)
     wanted = translate_project(project, stack, proxy=_traefik(state, stack))
-    inactive = {("app", service.lower()) for service in project.inactive}
+    notes += check_level(state, wanted.jobs)
+    inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive)
 
 
@@ -247,7 +252,8 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
 def _use_clients_home(state: State, stack: str, compose: Mapping[str, Any]) -> None:
     """Give mounts such as ``~/data`` the path that their app has, because `~` was the home of a client."""
     home = os.path.expanduser("~").rstrip("/")
-    apps = {short(app.name): app for app in list_labelled(state, "apps", stack, LABEL, stack)}
+    rows = (row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack))
+    apps = {short(row.name): row for row in rows}
     for name, service in compose["services"].items():
         paths = {each.mount_path: each.host_path for each in apps[name].spec.binds} if name in apps else {}
         for mount in service.get("volumes", ()):

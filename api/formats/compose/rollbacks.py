@@ -14,11 +14,13 @@ from api.dispatch.call import Call
 from api.formats.apply.checkpoints import list_names, make_id, note_objects
 from api.formats.apply.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.formats.apply.execution import Deployed, execute
+from api.formats.apply.outdated_jobs import note_outdated_jobs
 from api.formats.apply.restoring import omit_objects, plan_rollback
 from api.formats.apply.stages import Plan
 from api.formats.apply.submission import Submission, submit
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
+from api.resources.names import get_read_need
 from api.specs.stored_inputs import rely_on
 from api.views.stack import find_files_secret
 from consensus.commands import AnyCommand, SetStackCheckpoint
@@ -99,7 +101,8 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
         records.append(plan_begin(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
     call.is_recovery = failed is not None
     done = await execute(call, plan.changes, rollback.files, records)
-    return Deployed(done.objects, rollback.warnings, deploy=None if row is None else row.number)
+    warnings = [*rollback.warnings, *_warn_of_jobs(call, plan)]
+    return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
 
 
 async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> Deployed:
@@ -112,7 +115,12 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
         partial(plan_rollback, state, stack, _add_deletions(state, row), is_requested=True, unsized=row.unsized)
     )
     done = await submit(call, plan, submission, await plan_earlier_files(call, stack, row.objects.files_version))
-    return replace(done, warnings=[*warnings, *done.warnings])
+    return replace(done, warnings=[*warnings, *done.warnings, *_warn_of_jobs(call, plan)])
+
+
+def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:
+    may_read = call.identity.reach(get_read_need("jobs")).holds
+    return list(map(str, note_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
 
 
 def _add_deletions(state: State, row: StackDeploy) -> ReplacedObjects:

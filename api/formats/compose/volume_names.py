@@ -16,13 +16,11 @@ from api.formats.apply.notes import Note
 from api.formats.compose.model import ComposeProject, ComposeVolume
 from api.views.stack import LABEL
 from consensus.model.namespace import short
-from consensus.model.volume import Volume
+from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
-
-NAME_LABEL = "hivemind.compose-name"
 
 
 def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tuple[ComposeProject, list[Note]]:
@@ -56,7 +54,7 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
         ):
             message = f"is volume {keys[key]}, and another volume of the file has that key: give that one another key"
             notes.append(Note(f"volumes.{key}", message, refused=True))
-        volumes.setdefault(keys[key], replace(declared, labels={**declared.labels, NAME_LABEL: declared.name}))
+        volumes.setdefault(keys[key], replace(declared, labels={**declared.labels, COMPOSE_NAME_LABEL: declared.name}))
     services = {name: _rename_mounts(service, keys) for name, service in project.services.items()}
     return replace(project, volumes=volumes, services=services), notes
 
@@ -75,14 +73,14 @@ def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
 
     A copy of a volume has the label of its original, which does not count.
     """
-    labelled: list[Volume] = list_labelled(state, "volumes", stack, NAME_LABEL, name)
+    labelled: list[Volume] = list_labelled(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
     for volume in labelled:
         if volume.cloned_from is None:
             return short(volume.name)
     keys = [key, name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else [key]
     for each in keys:
         found = _find_volume(state, stack, each)
-        if found is not None and (NAME_LABEL not in found.labels or found.cloned_from is not None):
+        if found is not None and (COMPOSE_NAME_LABEL not in found.labels or found.cloned_from is not None):
             return each
     return None
 
@@ -93,7 +91,7 @@ def _list_renamed(state: State, project: ComposeProject, stack: str, key: str) -
     for _, name in _list_mounted(state, project, stack, key):
         volume = _find_volume(state, stack, name)
         labels = {} if volume is None or volume.cloned_from is not None else volume.labels
-        if name not in declared and NAME_LABEL not in labels and labels.get(LABEL) == stack:
+        if name not in declared and COMPOSE_NAME_LABEL not in labels and labels.get(LABEL) == stack:
             yield name
 
 

@@ -23,6 +23,7 @@ _IGNORED = {
     "--no-log-prefix": "`hivemind logs SERVICE` shows lines without a prefix",
 }
 """Flags without an effect, each with what happens instead."""
+_LONG = {"-f": "--file"}
 _RENAMED = {"--wait-timeout": "--timeout"}
 _VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout", "--format", "--filter", "--status", "--scale", "--pull")
 _EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
@@ -66,7 +67,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
     # These two have flags of their own, before the words of the container's command. With `logs`, -t is another flag.
     named = [] if verb in ("run", "exec") else [word.partition("=")[0] for word in given]
     ignored = {flag: _IGNORED[flag] for flag in named if flag in _IGNORED and (verb, flag) != ("logs", "-t")}
-    if verb not in _READING:
+    if verb not in (*_READING, "run"):
         unread = (flag for flag, _ in project if flag not in (*_NAME, *_FILE))
         ignored |= dict.fromkeys(unread, f"`{verb}` acts on the stack as it is deployed")
     return meaning._replace(
@@ -113,7 +114,8 @@ def _translate_verb(
             kept = [word for word in given if word not in (*NEEDLESS, "--no-log-prefix")]
             return Meaning(["stack", "logs", stack, *_translate_tail(kept)])
         case "run":
-            return Meaning(["stack", "run", *of_stack, *given])
+            flags = [word for flag, value in project if flag not in _NAME for word in (_LONG.get(flag, flag), value)]
+            return Meaning(["stack", "compose-run", *(of_stack if names else ()), *flags, *given])
         case "exec":
             return Meaning(["exec", *of_stack, *_translate_exec(given, on_terminal=on_terminal)])
         case _ if verb in _SAME:

@@ -35,6 +35,7 @@ from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
 from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
+from hivemind.client._async.stack_runs import AsyncStackRunMethods
 from hivemind.client._async.stacks import AsyncStackMethods
 from hivemind.client._async.survival import AsyncSurvivalMethods
 from hivemind.client._async.tenants import AsyncTenantMethods
@@ -44,6 +45,7 @@ from hivemind.client._async.volumes import AsyncVolumeMethods
 
 class AsyncNounMethods(
     AsyncAppMethods,
+    AsyncJobMethods,
     AsyncStackMethods,
     AsyncStackDeployMethods,
     AsyncManifestMethods,
@@ -53,8 +55,8 @@ class AsyncNounMethods(
     AsyncDeploymentMethods,
     AsyncPipelineMethods,
     AsyncGitStackMethods,
+    AsyncStackRunMethods,
     AsyncPreviewMethods,
-    AsyncJobMethods,
     AsyncContainerMethods,
     AsyncServiceMethods,
     AsyncNetworkPolicyMethods,

@@ -35,6 +35,7 @@ from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
 from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
+from hivemind.client._sync.stack_runs import SyncStackRunMethods
 from hivemind.client._sync.stacks import SyncStackMethods
 from hivemind.client._sync.survival import SyncSurvivalMethods
 from hivemind.client._sync.tenants import SyncTenantMethods
@@ -44,6 +45,7 @@ from hivemind.client._sync.volumes import SyncVolumeMethods
 
 class SyncNounMethods(
     SyncAppMethods,
+    SyncJobMethods,
     SyncStackMethods,
     SyncStackDeployMethods,
     SyncManifestMethods,
@@ -53,8 +55,8 @@ class SyncNounMethods(
     SyncDeploymentMethods,
     SyncPipelineMethods,
     SyncGitStackMethods,
+    SyncStackRunMethods,
     SyncPreviewMethods,
-    SyncJobMethods,
     SyncContainerMethods,
     SyncServiceMethods,
     SyncNetworkPolicyMethods,

@@ -88,15 +88,21 @@ class SyncStackMethods(SyncOperations):
         return typed(self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)
 
     def stop_stack(self, name: str) -> models.Stack:
-        """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start."""
+        """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start.
+
+        Its scheduled jobs are suspended, and their runs stopped.
+        """
         return typed(self.post(f"/stacks/{path_part(name)}/stop"), models.Stack)
 
     def start_stack(self, name: str) -> models.Stack:
-        """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies."""
+        """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies.
+
+        Its scheduled jobs resume, unless its files suspend them.
+        """
         return typed(self.post(f"/stacks/{path_part(name)}/start"), models.Stack)
 
     def restart_stack(self, name: str) -> models.Stack:
-        """Replace the replicas of all apps of a stack, and start the apps that were stopped."""
+        """Replace the replicas of all apps of a stack, and start the apps and schedules that were stopped."""
         return typed(self.post(f"/stacks/{path_part(name)}/restart"), models.Stack)
 
     def stack_file(self, name: str) -> models.ComposeFiles:
@@ -104,8 +110,9 @@ class SyncStackMethods(SyncOperations):
         return typed(self.get(f"/stacks/{path_part(name)}/file"), models.ComposeFiles)
 
     def delete_stack(self, name: str, *, volumes: bool = False) -> models.Done:
-        """Delete the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
+        """Delete the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files
+        stay.
 
-        A stack from a repository stops following it, and loses its jobs, network policies and Helm release, too.
+        A stack from a repository stops following it, and loses its network policies and Helm release, too.
         """
         return typed(self.delete(f"/stacks/{path_part(name)}", volumes=volumes), models.Done)

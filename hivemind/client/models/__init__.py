@@ -34,6 +34,7 @@ pipelines      pipelines
 previews       previews
 secrets        secrets
 security       scans of images, and security policies
+stack_runs     stack runs
 stacks         stacks
 survival       survival
 tenants        tenants
@@ -316,6 +317,9 @@ from hivemind.client.models.security import (
     SecurityPolicy,
     Vulnerability,
 )
+from hivemind.client.models.stack_runs import (
+    OneOff,
+)
 from hivemind.client.models.stacks import (
     Compose,
     ComposeFiles,
@@ -478,6 +482,7 @@ __all__ = [
     "NodeStoragePool",
     "NodeUpgrade",
     "Observability",
+    "OneOff",
     "OngoingMove",
     "Operation",
     "OperationError",

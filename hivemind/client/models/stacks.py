@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from hivemind.client.models.apps import App
+from hivemind.client.models.jobs import Job
 
 
 class FieldChange(Struct, frozen=True, kw_only=True):
@@ -169,6 +170,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         can_revert: whether its last deploy can be taken back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
+        jobs: its jobs, such as the services with a schedule.
     """
 
     name: str
@@ -187,6 +189,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)
     watched_apps: list[str] = field(default_factory=list)
+    jobs: list[Job] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

@@ -43,6 +43,8 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
         volumes=facts.volumes,
         ports=facts.ports,
         env=facts.env,
+        entrypoint=tuple(config.entrypoint or ()),
+        command=tuple(config.cmd or ()),
     )
 
 

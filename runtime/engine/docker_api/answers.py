@@ -244,6 +244,8 @@ class ImageConfig(Struct, rename="pascal"):
     env: list[str] | None = None
     volumes: dict[str, Any] | None = None
     exposed_ports: dict[str, Any] | None = None
+    entrypoint: list[str] | None = None
+    cmd: list[str] | None = None
 
 
 class RootFs(Struct, rename="pascal"):

@@ -26,7 +26,7 @@ async def test_an_image_is_read_once_from_its_registry() -> None:
         image = f"{registry.host}/db:1"
         digest = registry.push("db:1", PGDATA="/pg", PASSWORD="secret")
         for _ in range(2):
-            assert await inspect(f"{image}@{digest}", "shop") == ImageFacts(env={"PGDATA": "/pg"})
+            assert await inspect(f"{image}@{digest}", "shop") == ImageFacts(env={"PGDATA": "/pg"}, command=("/bin/sh",))
         assert await inspect(image, "shop") is None
         assert len(registry.asked) == 2
         registry.drop(digest)

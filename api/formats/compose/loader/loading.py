@@ -98,6 +98,7 @@ def load(
     env_files: Sequence[Path] | None = None,
     name: str | None = None,
     profiles: Collection[str] = (),
+    target: str = "",
 ) -> Project:
     """Return the project of `files`, of which later ones override earlier ones.
 
@@ -105,13 +106,14 @@ def load(
         environment: the variables of the process, which take precedence over those of `env_files`.
         env_files: by default ``.env`` beside the first file, if it exists.
         profiles: the services of these profiles run, too; ``*`` means all.
+        target: the service that a command names. Its own profiles are chosen, too.
 
     Raises:
         ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
             `consensus.model.expansion`. The message names the file and the place in it.
     """
     try:
-        project = _load(files, _Loader(read), environment, env_files, name, profiles)
+        project = _load(files, _Loader(read), environment, env_files, name, profiles, target)
         # Services may share long texts, such as variables that they only name.
         Allowance(GROWTH).spend_tree(project.document)
     except TooLarge as error:
@@ -126,6 +128,7 @@ def _load(
     env_files: Sequence[Path] | None,
     name: str | None,
     profiles: Collection[str],
+    target: str,
 ) -> Project:
     folder = files[0].absolute().parent
     variables = {**read_project_variables(folder, env_files, loader.read, environment, loader.allowance), **environment}
@@ -137,6 +140,7 @@ def _load(
             f"got {project_name!r}"
         )
     chosen = set(profiles) or set(filter(None, variables.get("COMPOSE_PROFILES", "").split(",")))
+    chosen.update(document.get("services", {}).get(target, {}).get("profiles", ()))
     services = _select_active(document.get("services", {}), chosen)
     for service_name, service in services.items():
         service = loader.apply_env_files(service, f"services.{service_name}", variables)

@@ -5,6 +5,7 @@ catalog.py   ``hivemind catalog …``: stacks from templates
 deploys.py   ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``
 git.py       the flags and commands for stacks that follow a git repository
 previews.py  ``hivemind stack previews …``: copies of a stack for pull requests
-run.py       ``hivemind stack run``: a command in a new container of a service
+run.py       ``hivemind stack run`` and ``compose run``: a command in a new container of a service
+run_flags.py  the flags of these two, and the app that they make of a service
 stack.py     ``hivemind stack …``
 """

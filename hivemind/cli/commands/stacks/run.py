@@ -1,62 +1,180 @@
-"""``hivemind stack run``: a command in a new container of a service, as with `docker compose run`."""
+"""``hivemind stack run`` and ``hivemind compose run``: a command in a new container of a service."""
 
 from __future__ import annotations
 
+import math
+import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import redirect_stdout
+from pathlib import Path
 from typing import Any
 
 import click
-from msgspec.structs import replace
 
+from hivemind.cli.commands.stacks.run_flags import RUN_OPTIONS, RunFlags
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.specs.env_options import apply_env_flags
-from hivemind.deploying.compose_files import resolve_stack
+from hivemind.client import ApiError
+from hivemind.client.address import path_part
+from hivemind.deploying.compose_files import list_default_files, resolve_stack
+from hivemind.terminal.remarks import print_remark, warn
 
-_LEFT_OUT = {"init_containers", "labels", "name", "sidecars"}
+_SETTINGS = {"allow_interspersed_args": False}
+_FILE = click.Path(path_type=Path)
+_NO_SUCH_ROUTE = ("there is nothing at this path", "/prepare-run")
+_PATHS = {"secret": "/security/secrets", "config-file": "/config-files"}
 
 
-@click.command(context_settings={"allow_interspersed_args": False})
-@click.argument("service")
-@click.argument("command", nargs=-1, type=click.UNPROCESSED)
-@click.option("--env", "-e", multiple=True, metavar="KEY[=VALUE]", help="Set an environment variable (repeatable).")
-@click.option("--user", "-u", metavar="USER[:GROUP]", help="User of the command, by name or number.")
-@click.option("--workdir", "-w", metavar="PATH", help="Working directory of the command.")
-@click.option("--no-tty", "--no-TTY", "-T", is_flag=True, help="Use no terminal (default: if there is one).")
-@click.option("--rm", "--no-deps", "--interactive", "-i", is_flag=True, hidden=True, expose_value=False)
+@click.command(context_settings=_SETTINGS)
+@RUN_OPTIONS
+@click.option("--no-deps", is_flag=True, hidden=True, expose_value=False)
 @pass_session
-def run(
-    session: Session,
-    service: str,
-    command: Sequence[str],
-    env: Sequence[str],
-    user: str | None,
-    workdir: str | None,
-    no_tty: bool,
-) -> None:
+def run(session: Session, **options: Any) -> None:
     """Run COMMAND in a new container of a deployed service, and exit with its exit code.
 
     The container has the image, variables, volumes and networks of the service, but no ports. --namespace names the
-    stack (default: that of the compose file here).
+    stack (default: that of the compose file here). To run what the files here describe, use `hivemind compose run`.
     """
-    from hivemind.cli.commands.apps.run_once import make_name, run_once
-
-    own = replace(session, namespace=session.namespace or resolve_stack("."))
-    spec: dict[str, Any] = own.run(lambda client: client.app_spec(service))
-    body = {name: value for name, value in spec.items() if name in _list_container_fields() - _LEFT_OUT}
-    body |= {"name": make_name(service), "namespace": own.namespace, "replicas": 1}
-    body["env"] = apply_env_flags(spec.get("env") or {}, env, (), ())
-    body |= {name: value for name, value in (("user", user), ("working_dir", workdir)) if value is not None}
-    if command:
-        body.pop("command", None)
-        body["args"] = list(command)
-    terminal = not no_tty and sys.stdin.isatty() and sys.stdout.isatty()
-    sys.exit(run_once(own, body, interactive=terminal, terminal=terminal))
+    flags, own = RunFlags(**options), session.in_namespace(session.namespace or resolve_stack("."))
+    sys.exit(_start(own, flags.make_app(_fetch_deployed(own, flags.service)), flags, interactive=flags.interactive))
 
 
-def _list_container_fields() -> set[str]:
-    """Return the fields of a spec that are about its containers: those that apps and jobs share."""
-    from consensus.model.app_spec import AppSpec
-    from consensus.model.job import JobSpec
+@click.command("compose-run", hidden=True, context_settings=_SETTINGS)
+@RUN_OPTIONS
+@click.option("--no-deps", is_flag=True, help="Do not start or update the services that it depends on.")
+@click.option("--build", is_flag=True, help="Build the images again (default: those whose files have changed).")
+@click.option(
+    "--pull", type=click.Choice(["always", "missing", "policy", "never"]), help="With always, look up the tags."
+)
+@click.option("--quiet", "-q", "--quiet-pull", "--quiet-build", is_flag=True, hidden=True, expose_value=False)
+@click.option("--remove-orphans", is_flag=True, hidden=True)
+@click.option("--file", "files", multiple=True, type=_FILE, hidden=True)
+@click.option("--profile", "profiles", multiple=True, hidden=True)
+@click.option("--env-file", "env_files", multiple=True, type=_FILE, hidden=True)
+@pass_session
+def compose_run(
+    session: Session,
+    no_deps: bool,
+    build: bool,
+    pull: str | None,
+    remove_orphans: bool,
+    files: Sequence[Path],
+    profiles: Sequence[str],
+    env_files: Sequence[Path],
+    **options: Any,
+) -> None:
+    """Run COMMAND in a new container of a service, as `docker compose run` does, and exit with its exit code.
 
-    return {*AppSpec.__struct_fields__} & {*JobSpec.__struct_fields__}
+    The container has what the project's files describe now. The services that it depends on are started or updated
+    first; the deployed service does not change. Without files, the container has the settings of the deployed service.
+    """
+    from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
+    from hivemind.deploying.one_off import prepare_one_off
+    from hivemind.deploying.project_files import read_project
+    from hivemind.watching.changes import wait_for
+    from hivemind.watching.events import print_event
+
+    flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
+    flags.make_app({})  # Mistakes in the flags must be found before anything is built or started.
+    interactive = flags.interactive or flags.has_terminal or _has_input()
+    if remove_orphans:
+        warn("--remove-orphans is ignored: only a deploy deletes services")
+    if not (files or list_default_files(os.environ)):
+        own = session.in_namespace(name or resolve_stack("."))
+        print_remark(f"note: there is no compose file here, so this runs {flags.service} as it is deployed")
+        sys.exit(_start(own, flags.make_app(_fetch_deployed(own, flags.service)), flags, interactive=interactive))
+
+    # Standard output is the command's alone.
+    with redirect_stdout(sys.stderr):
+        project, _ = read_project(name, files, profiles, env_files, session, report=print_event, target=flags.service)
+        own, choices = (
+            session.in_namespace(project.name),
+            ConflictChoices(make_deploy_command(name, files, profiles, env_files)),
+        )
+        try:
+            answer = prepare_one_off(
+                own,
+                project,
+                flags.service,
+                choices,
+                print_event,
+                dependencies=not no_deps,
+                build=build,
+                pull=pull == "always",
+                inspect=interactive,
+            )
+        except ApiError as error:
+            if error.status != 404 or not any(text in str(error) for text in _NO_SUCH_ROUTE):
+                raise
+            warn(f"this node is too old to run the files, so this runs {flags.service} as it is deployed")
+            answer = {"spec": _fetch_deployed(own, flags.service), "objects": [], "temporary": []}
+    temporary = answer["temporary"]
+    try:
+        with redirect_stdout(sys.stderr):
+            for change in answer["objects"]:
+                wait_for(own, change, math.inf)
+        defaults = answer.get("image_entrypoint", ()), answer.get("image_command", ())
+        code = _start(own, flags.make_app(answer["spec"]), flags, interactive=interactive, image_defaults=defaults)
+        if flags.detach:
+            for each in temporary:
+                print_remark(f"note: after that, run `hivemind {each['kind']} rm {own.qualify(each['name'])}`")
+            temporary = []
+    finally:
+        for each in temporary:
+            _delete(own, f"{_PATHS[each['kind']]}/{path_part(each['name'])}")
+    sys.exit(code)
+
+
+def _delete(session: Session, path: str) -> None:
+    session.ask(lambda client: client.delete(path))
+
+
+def _fetch_deployed(session: Session, service: str) -> Mapping[str, Any]:
+    """Return the spec of the service's app, or of its job if it has a schedule. Raises ClientError."""
+    try:
+        return session.run(lambda client: client.app_spec(service))
+    except ApiError as no_app:
+        if no_app.status != 404:
+            raise
+        try:
+            return dict(session.ask(lambda client: client.get(f"/jobs/{path_part(service)}"))["spec"])
+        except ApiError as no_job:
+            raise (no_app if no_job.status in (403, 404) else no_job) from None
+
+
+def _start(
+    session: Session,
+    app: Mapping[str, Any],
+    flags: RunFlags,
+    *,
+    interactive: bool,
+    image_defaults: tuple[Sequence[str], Sequence[str]] = ((), ()),
+) -> int:
+    """Run the app, and return the exit code. `image_defaults`: the entrypoint and the command of its image."""
+    from hivemind.cli.commands.apps.run_once import run_once
+
+    body = {**app, "namespace": session.namespace}
+    if flags.detach:
+        session.ask(lambda client: client.post("/deploy", {**body, "restart": {"policy": "no"}}))
+        click.echo(body["name"])
+        print_remark(f"note: the container and its logs stay until `hivemind rm {session.qualify(body['name'])}`")
+        return 0
+    terminal = flags.has_terminal
+    if (interactive or terminal) and "entrypoint" not in body:
+        # The command then runs beside the container's own, so the engine does not add what the image has.
+        body |= {"entrypoint": list(image_defaults[0]), "args": body.get("args") or list(image_defaults[1])}
+    return run_once(session, body, interactive=interactive or terminal, terminal=terminal)
+
+
+def _has_input() -> bool:
+    """Return whether a file or a pipe has data for the command. CI jobs often have an open pipe that stays empty."""
+    try:
+        descriptor = sys.stdin.fileno()
+        if sys.platform == "win32" or os.isatty(descriptor):
+            return os.fstat(descriptor).st_size > 0
+        import fcntl
+        import termios
+
+        return any(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
+    except (OSError, ValueError):
+        return False  # Standard input is closed, or a device such as /dev/null.

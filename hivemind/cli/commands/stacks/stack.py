@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
+from hivemind.cli.commands.apps.job import print_stack_jobs
 from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.previews import previews
-from hivemind.cli.commands.stacks.run import run
+from hivemind.cli.commands.stacks.run import compose_run, run
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
@@ -180,7 +181,16 @@ def deploy(
     show_changes(session, deploys.conclude(session, submission, mode))
 
 
-for command in (run, previews, deploys.wait, deploys.cancel, deploys.history, deploys.rollback, git.detach):
+for command in (
+    run,
+    compose_run,
+    previews,
+    deploys.wait,
+    deploys.cancel,
+    deploys.history,
+    deploys.rollback,
+    git.detach,
+):
     stack.add_command(command)
 
 
@@ -283,6 +293,7 @@ def info(session: Session, name: str | None) -> None:
     if session.output == "table" and (deploy := deploys.describe_deploy(answer)):
         print_remark(escape_controls(deploy))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
+    print_stack_jobs(session.output, answer)
 
 
 @stack.command()

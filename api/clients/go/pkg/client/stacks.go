@@ -49,7 +49,7 @@ func (c *Client) StartStack(ctx context.Context, name string) (*types.Stack, err
 	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/start", nil)
 }
 
-// RestartStack replaces the replicas of all apps of a stack, and start the apps that were stopped.
+// RestartStack replaces the replicas of all apps of a stack, and start the apps and schedules that were stopped.
 func (c *Client) RestartStack(ctx context.Context, name string) (*types.Stack, error) {
 	return one[types.Stack](ctx, c, post, "/stacks/"+part(name)+"/restart", nil)
 }
@@ -59,7 +59,8 @@ func (c *Client) StackFile(ctx context.Context, name string) (*types.ComposeFile
 	return one[types.ComposeFiles](ctx, c, get, "/stacks/"+part(name)+"/file", nil)
 }
 
-// DeleteStack deletes the apps of a stack, and its stored compose file. Its volumes, secrets and config files stay.
+// DeleteStack deletes the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files
+// stay.
 func (c *Client) DeleteStack(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name), nil)
 }

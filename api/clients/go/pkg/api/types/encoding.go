@@ -386,6 +386,30 @@ func (i ImageUpdates) MarshalJSON() ([]byte, error) {
 	return marshal(plain(i), i.rest)
 }
 
+// UnmarshalJSON keeps the fields that JobSpec lacks.
+func (j *JobSpec) UnmarshalJSON(data []byte) error {
+	type plain JobSpec
+	return unmarshal(data, (*plain)(j), &j.rest, "completions", "parallelism")
+}
+
+// MarshalJSON adds the fields that JobSpec lacks.
+func (j JobSpec) MarshalJSON() ([]byte, error) {
+	type plain JobSpec
+	return marshal(plain(j), j.rest)
+}
+
+// UnmarshalJSON keeps the fields that JobHistory lacks.
+func (j *JobHistory) UnmarshalJSON(data []byte) error {
+	type plain JobHistory
+	return unmarshal(data, (*plain)(j), &j.rest)
+}
+
+// MarshalJSON adds the fields that JobHistory lacks.
+func (j JobHistory) MarshalJSON() ([]byte, error) {
+	type plain JobHistory
+	return marshal(plain(j), j.rest)
+}
+
 // UnmarshalJSON keeps the fields that Stack lacks.
 func (s *Stack) UnmarshalJSON(data []byte) error {
 	type plain Stack
@@ -806,28 +830,16 @@ func (q Quotas) MarshalJSON() ([]byte, error) {
 	return marshal(plain(q), q.rest)
 }
 
-// UnmarshalJSON keeps the fields that JobSpec lacks.
-func (j *JobSpec) UnmarshalJSON(data []byte) error {
-	type plain JobSpec
-	return unmarshal(data, (*plain)(j), &j.rest, "completions", "parallelism")
+// UnmarshalJSON keeps the fields that OneOff lacks.
+func (o *OneOff) UnmarshalJSON(data []byte) error {
+	type plain OneOff
+	return unmarshal(data, (*plain)(o), &o.rest)
 }
 
-// MarshalJSON adds the fields that JobSpec lacks.
-func (j JobSpec) MarshalJSON() ([]byte, error) {
-	type plain JobSpec
-	return marshal(plain(j), j.rest)
-}
-
-// UnmarshalJSON keeps the fields that JobHistory lacks.
-func (j *JobHistory) UnmarshalJSON(data []byte) error {
-	type plain JobHistory
-	return unmarshal(data, (*plain)(j), &j.rest)
-}
-
-// MarshalJSON adds the fields that JobHistory lacks.
-func (j JobHistory) MarshalJSON() ([]byte, error) {
-	type plain JobHistory
-	return marshal(plain(j), j.rest)
+// MarshalJSON adds the fields that OneOff lacks.
+func (o OneOff) MarshalJSON() ([]byte, error) {
+	type plain OneOff
+	return marshal(plain(o), o.rest)
 }
 
 // UnmarshalJSON keeps the fields that ServiceHealthCheck lacks.

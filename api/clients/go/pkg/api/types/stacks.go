@@ -171,6 +171,8 @@ type StackDetail struct {
 	DeploymentIDs []string `json:"deployment_ids"`
 	// WatchedApps: the apps that the last deploy created, until they have run long enough to count as working.
 	WatchedApps []string `json:"watched_apps"`
+	// Jobs: its jobs, such as the services with a schedule.
+	Jobs []Job `json:"jobs"`
 }
 
 // ComposeFiles is a compose file as it is written.

@@ -1,0 +1,37 @@
+"""One-off containers of a compose project's services."""
+
+from __future__ import annotations
+
+from api.dispatch.call import Call
+from api.formats.compose.one_off import OneOffAnswer, OneOffBody, prepare_one_off
+from api.formats.compose.stack_variables import list_secret_variables
+from api.http.responses import Response
+from api.resources.route import Route
+from api.routes.stacks import parse_stack_name
+from consensus.rights.access import SEE_ENV, Access
+
+
+async def prepare_run(call: Call) -> Response:
+    """Prepare a one-off container of a service from a compose project, as `docker compose run` does.
+
+    The services that it depends on are created, updated or started. The deployed service stays as it is, and so do
+    the stack's stored files and its history. The stack need not exist yet.
+    """
+    body = await call.decode_body(OneOffBody)
+    name = parse_stack_name(call.path["stack_name"])
+    call.identity.authorise_in(SEE_ENV, name)
+    return Response(await prepare_one_off(call, name, body, list_secret_variables(call, name)))
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/prepare-run",
+        access=Access.SELF,
+        handler=prepare_run,
+        body=OneOffBody,
+        answer=OneOffAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+)

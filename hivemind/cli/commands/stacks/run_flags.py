@@ -1,0 +1,139 @@
+"""The flags of ``docker compose run``, and the app that they make of a service."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+from msgspec import Struct
+
+from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.specs.env_options import apply_env_flags
+from hivemind.cli.specs.mount_forms import parse_mounts
+from hivemind.cli.specs.short_forms import parse_pair, parse_ports
+
+_LEFT_OUT = {"init_containers", "labels", "name", "sidecars"}
+_MOUNTS = ("volumes", "binds", "scratch", "anonymous_volumes")
+
+RUN_OPTIONS = combine_options(
+    (
+        click.argument("service"),
+        click.argument("command", nargs=-1, type=click.UNPROCESSED),
+        click.option(
+            "--env", "-e", multiple=True, metavar="KEY[=VALUE]", help="Set an environment variable (repeatable)."
+        ),
+        click.option(
+            "--env-from-file",
+            multiple=True,
+            type=click.Path(exists=True, path_type=Path),
+            help="Set the variables in a file of KEY=VALUE lines (repeatable).",
+        ),
+        click.option("--entrypoint", help="Replace the entrypoint, and drop the service's command."),
+        click.option("--user", "-u", metavar="USER[:GROUP]", help="User of the command, by name or number."),
+        click.option("--workdir", "-w", metavar="PATH", help="Working directory of the command."),
+        click.option(
+            "--volume", "-v", multiple=True, metavar="SOURCE:PATH", help="Mount a volume or a path of the node."
+        ),
+        click.option("--publish", "-p", multiple=True, metavar="PORT:PORT", help="Publish a port (repeatable)."),
+        click.option("--service-ports", "-P", is_flag=True, help="Publish the ports of the service."),
+        click.option("--use-aliases", is_flag=True, help="Also answer to the names of the service."),
+        click.option("--cap-add", multiple=True, metavar="CAPABILITY", help="Add a Linux capability (repeatable)."),
+        click.option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop a capability (repeatable)."),
+        click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable)."),
+        click.option("--name", help="Name of the container's app (default: the service's, with a random suffix)."),
+        click.option("--detach", "-d", is_flag=True, help="Print the name, and do not wait for the command."),
+        click.option("--interactive", "-i", is_flag=True, help="Pass on standard input, also without a terminal."),
+        click.option("--no-tty", "--no-TTY", "-T", is_flag=True, help="Use no terminal (default: if there is one)."),
+        click.option("--rm", "--tty", "-t", is_flag=True, hidden=True, expose_value=False),
+    )
+)
+
+
+class RunFlags(Struct, frozen=True, kw_only=True):
+    """The values of `RUN_OPTIONS`."""
+
+    service: str
+    command: Sequence[str]
+    env: Sequence[str]
+    env_from_file: Sequence[Path]
+    entrypoint: str | None
+    user: str | None
+    workdir: str | None
+    volume: Sequence[str]
+    publish: Sequence[str]
+    service_ports: bool
+    use_aliases: bool
+    cap_add: Sequence[str]
+    cap_drop: Sequence[str]
+    label: Sequence[str]
+    name: str | None
+    detach: bool
+    interactive: bool
+    no_tty: bool
+
+    @property
+    def has_terminal(self) -> bool:
+        return not self.no_tty and sys.stdin.isatty() and sys.stdout.isatty()
+
+    def make_app(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the body of the one-off app for the service with `spec`. Raises click.UsageError."""
+        from consensus.model.workload import WorkloadSpec
+        from hivemind.cli.commands.apps.run_once import make_name
+
+        if self.service_ports and self.publish:
+            raise click.UsageError("--service-ports and --publish exclude each other")
+        kept = {*WorkloadSpec.__struct_fields__} - _LEFT_OUT
+        body = {name: value for name, value in spec.items() if name in kept and value is not None}
+        ports = [port for text in self.publish for port in parse_ports("--publish", text)]
+        given = {
+            "name": self.name or make_name(self.service.lower()),
+            "replicas": 1,
+            "env": apply_env_flags(spec.get("env") or {}, self.env, self.env_from_file, ()),
+            "user": self.user,
+            "working_dir": self.workdir,
+            "labels": dict(parse_pair("--label", text) for text in self.label),
+            "ports": spec.get("ports") if self.service_ports else ports,
+            "aliases": self.use_aliases and list(dict.fromkeys([self.service.lower(), *spec.get("aliases", ())])),
+        }
+        for field, added, removed in (
+            ("cap_add", self.cap_add, self.cap_drop),
+            ("cap_drop", self.cap_drop, self.cap_add),
+        ):
+            body[field] = [each for each in dict.fromkeys([*body.get(field, ()), *added]) if each not in removed]
+        body |= {name: value for name, value in given.items() if value}
+        self._set_mounts(body)
+        self._set_command(body)
+        return body
+
+    def _set_mounts(self, body: dict[str, Any]) -> None:
+        """Add the mounts of the flags, each in place of what the service has at its path."""
+
+        def find_path(mount: Mapping[str, Any] | str) -> str:
+            return (mount if isinstance(mount, str) else str(mount["mount_path"])).rstrip("/")
+
+        added = parse_mounts([("--volume", text) for text in self.volume])
+        taken = {find_path(mount) for mounts in added.values() for mount in mounts}
+        for field in _MOUNTS if added else ():
+            body[field] = [
+                *(each for each in body.get(field, ()) if find_path(each) not in taken),
+                *added.get(field, ()),
+            ]
+
+    def _set_command(self, body: dict[str, Any]) -> None:
+        """Leave only `entrypoint` and `args`, which are Docker's entrypoint and command."""
+        command = body.pop("command", None)
+        if "entrypoint" in body and command is not None:
+            body["args"] = [*command, *body.get("args", ())]
+        elif command is not None and not self.command:
+            body["entrypoint"] = command
+        if self.entrypoint is not None:
+            try:
+                body |= {"entrypoint": shlex.split(self.entrypoint), "args": []}
+            except ValueError as error:
+                raise click.UsageError(f"--entrypoint: {error}") from None
+        if self.command:
+            body["args"] = list(self.command)

@@ -1,0 +1,61 @@
+"""Prepares a one-off container of a compose project: builds images, copies folders, and starts dependencies."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+from hivemind.client.address import path_part
+from hivemind.deploying.conflict_choices import ConflictChoices
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.events import DeployWarning, Report
+from hivemind.deploying.project import update_folders
+from hivemind.deploying.services import select_services
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Project
+
+
+def prepare_one_off(
+    connection: Connection,
+    project: Project,
+    service: str,
+    choices: ConflictChoices,
+    report: Report,
+    *,
+    dependencies: bool,
+    build: bool,
+    pull: bool,
+    inspect: bool,
+) -> dict[str, Any]:
+    """Return the response of `POST /stacks/NAME/prepare-run`. `build`: whether to build current images, too.
+
+    Raises DeployError and ClientError.
+    """
+    from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
+
+    own, chosen = connection.in_namespace(project.name), select_services(project, [service], with_needed=dependencies)
+    with ExitStack() as clones:
+        builds = list_builds(project, clones, report, chosen.document["services"])
+        build_all(own, list(find_outdated(own, builds, again=build)), report)
+    if chosen.folders:
+        changes, _ = update_folders(own, chosen, choices, report, dry_run=False)
+        for name in sorted(name for name, change in changes.items() if change == "update"):
+            report(
+                DeployWarning(
+                    f"deployed services that mount volume {name} see your edits, too, as under docker compose;"
+                    f" `hivemind stack restart {project.name}` restarts them, which the next deploy may not do"
+                )
+            )
+    body = {
+        "compose": add_images(project).deployed_document,
+        "service": service,
+        "decrypted": project.decrypted,
+        "dependencies": dependencies,
+        "pull": pull,
+        "inspect": inspect,
+    }
+    answer = own.ask(lambda client: client.post(f"/stacks/{path_part(project.name)}/prepare-run", body))
+    for warning in answer["warnings"]:
+        report(DeployWarning(warning))
+    return dict(answer)

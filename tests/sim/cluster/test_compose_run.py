@@ -1,0 +1,122 @@
+"""`compose run` runs what the files describe, and leaves the deployed service alone."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hivemind.terminal.remarks import Exit
+from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, PROGRAMS, STORY, Stack, service
+from tests.sim.cluster.test_scheduled_services import describe
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+async def show(process):
+    """Print the variable RELEASE, and the files of configs and secrets."""
+    paths = [Path(mount.source) for mount in process.spec.mounts if mount.kind == "bind"]
+    files = [each for path in paths for each in ([path] if path.is_file() else path.rglob("*")) if each.is_file()]
+    process.print(" ".join([process.spec.env.get("RELEASE", "-"), *sorted(each.read_text() for each in files)]))
+    return 0
+
+
+@pytest.fixture(scope="module")
+def one(tmp_path_factory):
+    programs = {**PROGRAMS, "show": show}
+    with SimulatedCluster(nodes=1, programs=programs, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def stack(one, tmp_path):
+    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+    yield made
+    one.cli(1, "stack", "rm", made.name)
+
+
+def server(name, **keys):
+    return service(f"tell {name}; sleep 99999", restart="always", **keys)
+
+
+def run(stack, *words, code=0):
+    done = stack.cluster.cli(1, "compose", "-f", stack.file, "run", "--rm", *words)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done
+
+
+def write_release(stack, release, **others):
+    web = server("web", environment={"RELEASE": release}, configs=["settings"], secrets=["token"])
+    (stack.folder / "token").write_text(f"token-{release}")
+    contents = {"configs": {"settings": {"content": f"settings-{release}"}}, "secrets": {"token": {"file": "token"}}}
+    stack.write({"web": web} | others, **contents)
+
+
+def test_the_deployed_stack_stays_as_it_is(stack, monkeypatch, tmp_path_factory):
+    def look():
+        data = stack.get("/security/secrets"), stack.get("/config-files"), stack.get("/apps")
+        return data, stack.run("stack", "export", stack.name), describe(stack)["last_deploy"]["number"]
+
+    write_release(stack, "1")
+    stack.deploy()
+    before = look()
+    write_release(stack, "2")
+    assert run(stack, "web", "show").stdout == "2 settings-2 token-2\n"
+    assert (look(), STORY) == (before, ["web"])
+    monkeypatch.chdir(stack.folder)
+    assert stack.run("compose", "run", "-e", "RELEASE=3", "web", "show") == "3 settings-2 token-2\n"
+    assert stack.run("stack", "run", "web", "show") == "1 settings-1 token-1\n"
+    monkeypatch.chdir(tmp_path_factory.mktemp("empty"))
+    assert stack.run("compose", "-p", stack.name, "run", "web", "show").startswith("1 settings-1 token-1\nnote: ")
+
+
+def test_before_the_first_deploy_only_the_dependencies_start(stack):
+    services = {
+        "db": server("db", volumes=["data:/data"]),
+        "migrate": service("tell migrated", depends_on=["db"]),
+        "web": server("web", depends_on=AFTER_MIGRATION, profiles=["site"]),
+        "other": server("other", volumes=["unused:/data"]),
+    }
+    stack.write(services, volumes={"data": None, "unused": None})
+    assert run(stack, "--no-deps", "web", "tell", "alone").stdout == "alone\n"
+    assert run(stack, "web", "tell", "command").stdout == "command\n"
+    assert STORY == ["alone", "db", "migrated", "command"]
+    assert (stack.count_running(), len(stack.get("/volumes")["volumes"])) == ({"db": 1, "migrate": 0}, 1)
+    stack.deploy()
+    assert STORY.count("db") == 1
+
+
+def test_a_failed_dependency_keeps_the_command_from_running(stack):
+    write_release(stack, "1")
+    stack.deploy()
+    web = server("web", depends_on=AFTER_MIGRATION, configs=["settings"])
+    write_release(stack, "2", web=web, migrate=service("exit 3", configs=["settings"]))
+    done = run(stack, "web", "tell", "command", code=1)
+    assert "the dependencies keep the deployed value of config-file settings, because web uses it" in done.stderr
+    assert (STORY, [each["name"] for each in stack.get("/config-files")["config_files"]]) == (["web"], ["settings"])
+
+
+def test_a_scheduled_service_and_flags(stack):
+    stack.write({"bill": service("tell billed; exit 4", **{"x-hivemind": {"schedule": "@yearly"}})})
+    assert run(stack, "bill", code=4).stdout == "billed\n"
+    assert stack.get("/jobs")["jobs"] == []
+    stack.deploy()
+    assert stack.run("stack", "run", "-n", stack.name, "bill", code=4) == "billed\n"
+    assert run(stack, "--entrypoint", "tell 'a b'", "bill").stdout == "a b\n"
+    flags = ("-l", "a=b", "-p", "28111:80", "-v", "extra:/extra", "--use-aliases")
+    assert run(stack, "-d", "--name", "mine", *flags, "bill", "sh", "-c", "tell begun; sleep 999").stdout == "mine\n"
+    wait_until(lambda: "begun" in STORY, 30, "the container")
+    app = stack.get("/apps/mine")
+    assert (app["labels"], app["ports"][0]["host_port"], app["volumes"][0]["name"]) == ({"a": "b"}, 28111, "extra")
+    stack.run("rm", "mine", "-n", stack.name)
+
+
+@pytest.mark.parametrize(
+    "words", [("nobody",), ("-e", "=", "web"), ("-P", "-p", "1:1", "web"), ("--entrypoint", "'", "web")]
+)
+def test_a_mistake_starts_nothing(stack, words):
+    stack.write({"db": server("db"), "web": server("web", depends_on=["db"])})
+    run(stack, *words, code=Exit.USAGE)
+    assert stack.count_running() == {}
