@@ -145,6 +145,7 @@ class VolumeFailoverEvent(VolumeEvent, frozen=True, kw_only=True):
     lag_s: float | None
     most_lost_s: float | None
     ordered: bool
+    lossless_databases: list[str] = []
 
 
 class KeptCopyEvent(VolumeEvent, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.model.volume_group import Handover, Promotion, Setback, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import Handover, Setback, VolumeGroup, VolumePolicy
 from consensus.queries.copy_records import is_away
 from consensus.queries.databases import explain_unconfirmed
 from consensus.queries.volume_groups import (
@@ -96,6 +96,7 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
         data_at: up to which time the copy had the data.
         lag_s: the seconds of writes that were lost if the former writer's machine died.
         most_lost_s: the same if that machine was only cut off, and went on serving.
+        lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
     """
 
     former_node_id: str
@@ -104,6 +105,7 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
     data_at: str
     lag_s: float
     most_lost_s: float
+    lossless_databases: list[str] = []
 
 
 class ReplicationView(Struct, frozen=True, kw_only=True):
@@ -170,7 +172,7 @@ def make_replication(
         move=_make_move(group.handover),
         failed_move=_make_failed_move(group.setback),
         pending_failover=_make_pending_failover(state, group),
-        last_failover=_make_last_failover(group.promotion),
+        last_failover=_make_last_failover(group),
     )
 
 
@@ -283,8 +285,8 @@ def _make_pending_failover(state: State, group: VolumeGroup) -> PendingFailoverV
     )
 
 
-def _make_last_failover(promotion: Promotion | None) -> LastFailoverView | None:
-    if promotion is None:
+def _make_last_failover(group: VolumeGroup) -> LastFailoverView | None:
+    if (promotion := group.promotion) is None:
         return None
     return LastFailoverView(
         former_node_id=promotion.former,
@@ -293,4 +295,5 @@ def _make_last_failover(promotion: Promotion | None) -> LastFailoverView | None:
         data_at=format_utc(promotion.data_at_s),
         lag_s=round(promotion.lag_s, 3),
         most_lost_s=round(promotion.most_lost_s, 3),
+        lossless_databases=[short(name) for name in group.lossless_databases],
     )

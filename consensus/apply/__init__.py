@@ -209,6 +209,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.OpenWalStream: database.open_stream,
     commands.ReportArchives: database.report_archives,
     commands.ConfirmWalStream: database.confirm_stream,
+    commands.UnconfirmWalStream: database.unconfirm_stream,
     commands.RestoreDatabase: database_data.restore,
     commands.BeginMajorUpgrade: database_data.begin_upgrade,
     commands.PassUpgradeCheck: database_data.pass_check,

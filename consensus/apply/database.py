@@ -6,13 +6,27 @@ from msgspec.structs import replace
 
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.commands import ConfirmWalStream, ForgetDatabase, OpenWalStream, ReportArchives, ReportDatabase
+from consensus.commands import (
+    ConfirmWalStream,
+    ForgetDatabase,
+    OpenWalStream,
+    ReportArchives,
+    ReportDatabase,
+    UnconfirmWalStream,
+)
+from consensus.log.features import OBSERVED_DATABASES
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import Database, WalStream
-from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_data_group, find_stream, list_volume_databases, may_commit_alone
+from consensus.queries.databases import (
+    find_data_group,
+    find_server_task,
+    find_stream,
+    list_volume_databases,
+    may_confirm,
+)
 from consensus.queries.volume_groups import count_database_copies, count_pool_hosts, make_default_policy
 
 
@@ -74,24 +88,49 @@ def forget_volume(draft: Draft, volume: str) -> None:
 
 
 def _resolve_alerts(draft: Draft, name: str) -> None:
-    for kind in (AlertKind.COMMITS_UNCONFIRMED, AlertKind.ARCHIVE_LATE, AlertKind.ARCHIVE_GAP):
+    for kind in (
+        AlertKind.COMMITS_UNCONFIRMED,
+        AlertKind.DATABASE_AT_RISK,
+        AlertKind.ARCHIVE_LATE,
+        AlertKind.ARCHIVE_GAP,
+    ):
         alert.resolve_kind(draft, kind, name)
 
 
-def open_stream(draft: Draft, command: OpenWalStream) -> AnyOutcome:
-    database = draft.state.databases.get(command.app)
+def _require_writer(draft: Draft, app: str, writer: str) -> Database | Refusal:
+    database = draft.state.databases.get(app)
     if database is None or database.data is None:
-        return not_found("database", command.app)
+        return not_found("database", app)
     group = find_data_group(draft.state, database)
-    if draft.state.volumes[database.data.volume].node_id != command.writer or (group and group.failover):
+    if draft.state.volumes[database.data.volume].node_id != writer or (group and group.failover):
         # The leader counts on the stream as it was when the writer was lost.
-        return conflict(f"node {command.writer!r} counts as lost, or no longer writes the database")
-    stream = None
+        return conflict(f"node {writer!r} counts as lost, or no longer writes the database")
+    return database
+
+
+def open_stream(draft: Draft, command: OpenWalStream) -> AnyOutcome:
+    database = _require_writer(draft, command.app, command.writer)
+    if isinstance(database, Refusal):
+        return database
+    group, stream = find_data_group(draft.state, database), None
     if command.node_id:
         if group is None or command.node_id not in group.mirror_ids:
             return conflict(f"node {command.node_id!r} is no longer to have a copy")
         stream = WalStream(id=draft.mint(), node_id=command.node_id, group=group.id, epoch=group.epoch)
+        if draft.state.feature_level >= OBSERVED_DATABASES:
+            # The command of a server that has stopped meanwhile must not vouch for the next one.
+            task = find_server_task(draft.state, database)
+            stream = replace(stream, task_id="none" if task is None else task.id)
     draft.put(replace(database, stream=stream))
+    return Done()
+
+
+def unconfirm_stream(draft: Draft, command: UnconfirmWalStream) -> AnyOutcome:
+    database = _require_writer(draft, command.app, command.writer)
+    if isinstance(database, Refusal):
+        return database
+    if database.stream is not None:
+        draft.put(replace(database, stream=replace(database.stream, is_confirmed=False)))
     return Done()
 
 
@@ -100,8 +139,8 @@ def confirm_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
     stream = None if database is None else find_stream(draft.state, database)
     if database is None or stream is None or stream.id != command.stream:
         return conflict("the stream has ended meanwhile")
-    if any(may_commit_alone(draft.state, database, task) for task in draft.state.list_app_tasks(database.app)):
-        return conflict("a replica without `database` may commit without the stream")
+    if not may_confirm(draft.state, database):
+        return conflict("another replica, or one without `database`, may commit without the stream")
     draft.put(replace(database, stream=replace(stream, is_confirmed=True)))
     alert.resolve_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
     return Done()

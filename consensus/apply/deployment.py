@@ -22,7 +22,13 @@ from consensus.commands import (
     PromoteDeployment,
     RollbackDeployment,
 )
-from consensus.log.features import CHECKED_ROLLBACKS, FIELDS_SINCE, REPEATED_ROLLBACKS, WHOLE_DEPLOYS
+from consensus.log.features import (
+    CHECKED_ROLLBACKS,
+    FIELDS_SINCE,
+    OBSERVED_DATABASES,
+    REPEATED_ROLLBACKS,
+    WHOLE_DEPLOYS,
+)
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
@@ -31,7 +37,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
 from consensus.queries.confinement import confines
-from consensus.queries.databases import explain_other_major, explain_upgrading
+from consensus.queries.databases import explain_forbidden_slots, explain_other_major, explain_upgrading
 from consensus.queries.writers import list_single_writer_volumes
 
 WAITING = 20
@@ -163,6 +169,8 @@ def _unfit(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
 def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
     if upgrading := explain_upgrading(draft.state, spec.name):
         return conflict(upgrading)
+    if draft.state.feature_level >= OBSERVED_DATABASES and (slots := explain_forbidden_slots(draft.state, spec)):
+        return conflict(f"command: {slots}")
     other = explain_other_major(draft.state, spec)
     return conflict(f"image: {other}") if other else None
 

@@ -34,7 +34,7 @@ from consensus.model.task import Task
 from consensus.model.tenant import NOTHING, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.databases import may_commit_alone
+from consensus.queries.databases import is_unobserved, may_commit_alone
 from consensus.steps import Steps
 from consensus.store import lookups
 from consensus.store.declaration import Table
@@ -200,8 +200,12 @@ class Draft:
                 changes[index] = known.set(task.id, None)
         self._put("tasks", task.id, task, **changes)
         database = state.databases.get(task.app)
-        if database is not None and database.stream is not None and may_commit_alone(self.state, database, task):
+        if database is None or (stream := database.stream) is None:
+            return
+        if may_commit_alone(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=None))
+        elif stream.is_confirmed and is_unobserved(self.state, database, task):
+            self.put(msgspec.structs.replace(database, stream=msgspec.structs.replace(stream, is_confirmed=False)))
 
     def _unindex_place(self, task: Task) -> dict[str, Any]:
         """Return the index in which it is found by its place, without it."""

@@ -168,6 +168,7 @@ def make_group(
         extended_at=max((group.extended_at for group in before), default=0),
         promotion=None if last is None else last.promotion,
         former_addresses=() if last is None else last.former_addresses,
+        lossless_databases=() if last is None else last.lossless_databases,
     )
 
 

@@ -23,14 +23,14 @@ from consensus.commands import (
     StopForHandover,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import UNDO, WRITERS_STAY_UP
+from consensus.log.features import OBSERVED_DATABASES, UNDO, WRITERS_STAY_UP
 from consensus.model.copy_record import DumpLoad, copy_id, is_pooled
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
-from consensus.queries.databases import explain_unconfirmed
+from consensus.queries.databases import explain_unconfirmed, list_confirmed_databases
 from consensus.queries.undo import explain_loading
 from consensus.queries.volume_groups import (
     can_have_pool,
@@ -255,6 +255,11 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict(unconfirmed)
     if refusal := _check_copies(draft, group.volumes, command.engine_names):
         return refusal
+    if draft.state.feature_level >= OBSERVED_DATABASES:
+        # Without an order, the mirror has refused to take over unless it still had their WAL.
+        confirmed = list_confirmed_databases(draft.state, group, to)
+        whole = (name for name in confirmed if not failover.ordered or name in command.whole_databases)
+        group = replace(group, lossless_databases=tuple(whole))
     if draft.state.feature_level >= WRITERS_STAY_UP:
         group = replace(group, former_addresses=list_writer_addresses(draft.state, group))
     for each in list_placed_users(draft.state, group):
@@ -268,7 +273,13 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         line = draft.mint() if source is None or failover.ordered else source.line
         _bind(draft, name, to, command.engine_names[name], line, None if source is None else source.load)
     _change_writer(draft, replace(group, failover=None, promotion=promotion), to)
-    losses = {"lag_s": promotion.lag_s, "most_lost_s": promotion.most_lost_s, "ordered": failover.ordered}
+    losses: dict[str, Any] = {
+        "lag_s": promotion.lag_s,
+        "most_lost_s": promotion.most_lost_s,
+        "ordered": failover.ordered,
+    }
+    if group.lossless_databases:
+        losses["lossless_databases"] = [short(name) for name in group.lossless_databases]
     _emit(draft, EventType.VOLUME_FAILED_OVER, group, to, data_at=format_utc(promotion.data_at_s), **losses)
     return Done()
 

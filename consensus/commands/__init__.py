@@ -129,6 +129,7 @@ from consensus.commands.database import (
     ReportArchives,
     ReportDatabase,
     RestoreDatabase,
+    UnconfirmWalStream,
 )
 from consensus.commands.deployment import (
     AdvanceDeployment,
@@ -505,6 +506,7 @@ AnyCommand = (
     | BeginMajorUpgrade
     | CompleteMajorUpgrade
     | ConfirmWalStream
+    | UnconfirmWalStream
     | FinishMajorUpgrade
     | ForgetDatabase
     | OpenWalStream

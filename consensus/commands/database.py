@@ -71,6 +71,13 @@ class ConfirmWalStream(Command, frozen=True):
     stream: str
 
 
+class UnconfirmWalStream(Command, frozen=True):
+    """The stream goes on, but `writer` can no longer observe the server, so no failover may count on it."""
+
+    app: str
+    writer: str
+
+
 class ReportArchives(Command, frozen=True):
     """Sets `Database.late_archives`."""
 

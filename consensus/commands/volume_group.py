@@ -94,13 +94,17 @@ class DelayFailover(Command, frozen=True):
 
 
 class FinishFailover(Command, frozen=True):
-    """Makes a mirror the writer. `engine_names`: by volume, the copies that it has made of a complete round."""
+    """Makes a mirror the writer. `engine_names`: by volume, the copies that it has made of a complete round.
+
+    `whole_databases`: with an order, the databases whose received WAL the mirror has said to be complete.
+    """
 
     group: str
     failover: int
     ordered: bool
     engine_names: dict[str, str]
     promotion: Promotion
+    whole_databases: tuple[str, ...] = ()
 
 
 # -- from nodes

@@ -70,6 +70,7 @@ from consensus.commands.database import (
     ReportArchives,
     ReportDatabase,
     RestoreDatabase,
+    UnconfirmWalStream,
 )
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.domain import ReportDomains, SetDomainPage
@@ -324,6 +325,8 @@ RESTORED_LINES = 6
 """From this level on, a volume records which line of its data a restore has begun."""
 STRIPPED_PREFIXES = 6
 """From this level on, a route can strip a part of its path."""
+OBSERVED_DATABASES = 6
+"""From this level on, a database's confirmation ends with its replica, and a failover records that it was lossless."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -459,6 +462,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     BeginMajorUpgrade: DATABASES,
     CompleteMajorUpgrade: REHEARSED_UPGRADES,
     ConfirmWalStream: DATABASES,
+    UnconfirmWalStream: OBSERVED_DATABASES,
     FinishMajorUpgrade: DATABASES,
     ForgetDatabase: DATABASES,
     OpenWalStream: DATABASES,
@@ -619,6 +623,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (TaskStatus, "findings"): FINDINGS,
     (TaskStatus, "excused_restarts"): 6,
     (TaskStatus, "listens"): PATIENT_ROLLOUTS,
+    (FinishFailover, "whole_databases"): OBSERVED_DATABASES,
     (NodeCondition, "domains"): FINDINGS,
     (CloudMachine, "stage"): FINDINGS,
     (CloudMachine, "failure"): FINDINGS,
@@ -680,6 +685,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.COMMITS_UNCONFIRMED: DATABASES,
     AlertKind.ARCHIVE_LATE: DATABASES,
     AlertKind.ARCHIVE_GAP: DATABASES,
+    AlertKind.DATABASE_AT_RISK: OBSERVED_DATABASES,
     AlertKind.UNRESOLVED_SECRET: 6,
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.OUT_OF_MEMORY: 6,

@@ -55,6 +55,7 @@ secret_references.py  what stands for a secret value in the texts of a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 database.py          apps that are databases, whose commits a copy confirms
+server_options.py    the settings on the command line of a PostgreSQL server
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
 node.py              nodes

@@ -64,6 +64,7 @@ class AlertKind(enum.StrEnum):
     COMMITS_UNCONFIRMED = "commits-unconfirmed"
     ARCHIVE_LATE = "archive-late"
     ARCHIVE_GAP = "archive-gap"
+    DATABASE_AT_RISK = "database-at-risk"
     UNRESOLVED_SECRET = "unresolved-secret"
     DAEMON_RESTARTING = "daemon-restarting"
     OUT_OF_MEMORY = "out-of-memory"

@@ -49,6 +49,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.SITE_FAILING: "Site of {subject} is failing",
     AlertKind.COMMITS_UNCONFIRMED: "No copy confirms the commits of {subject}",
     AlertKind.ARCHIVE_LATE: "WAL archive of {subject} is late",
+    AlertKind.DATABASE_AT_RISK: "Replication of {subject} is at risk",
     AlertKind.ARCHIVE_GAP: "WAL archive of {subject} has a gap",
     AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
     AlertKind.DAEMON_RESTARTING: "Daemon of {subject} keeps restarting",

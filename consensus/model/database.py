@@ -67,13 +67,18 @@ class DataFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class WalStream(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The stream to the mirror on `node_id`. It counts only while its group has this epoch."""
+    """The stream to the mirror on `node_id`. It counts only while its group has this epoch.
+
+    Attributes:
+        task_id: the replica whose server sends it; "" below level 6.
+    """
 
     id: str
     node_id: str
     group: str
     epoch: int
     is_confirmed: bool = False
+    task_id: str = ""
 
 
 class FirstStart(Struct, frozen=True, kw_only=True):

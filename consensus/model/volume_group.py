@@ -185,6 +185,7 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
         fence: `wanted` by the leader, and `armed` once the writer has confirmed that its kernel enforces the lease.
             Only an armed group fails over by itself.
         unfenced: why the fence is off or cannot be armed.
+        lossless_databases: the apps that lost no acknowledged commit in `promotion`, whose times are of other files.
         long_lease_s: the length of leases while the writer's daemon restarts; 0 otherwise.
         extended_at: the log index at which `long_lease_s` was set.
         lag_bounds: by mirror, the seconds that its lag has not exceeded at any lease. A later leader knows from this
@@ -210,6 +211,7 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     lag_bounds: dict[str, float] = {}
     no_room: str = ""
     former_addresses: tuple[str, ...] = ()
+    lossless_databases: tuple[str, ...] = ()
 
     @property
     def volumes(self) -> list[str]:

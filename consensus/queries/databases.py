@@ -10,10 +10,11 @@ from consensus.model.database import Database, DataFacts, ServerImage, WalStream
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import in_command, short
-from consensus.model.task import Task
+from consensus.model.server_options import forbids_slots, read_options
+from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import find_group, list_group_tasks
+from consensus.queries.volume_groups import count_copies, find_group, list_group_tasks
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -40,10 +41,35 @@ def find_confirmer(state: State, database: Database) -> str:
 
 def may_commit_alone(state: State, database: Database, task: Task) -> bool:
     """Return whether a task of the database's app may run its server without `database`, as during a rollout."""
+    return _is_at_data(state, database, task) and state.specs[task.app, task.revision].database is None
+
+
+def is_unobserved(state: State, database: Database, task: Task) -> bool:
+    """Return whether a task of the database's app may run another server than the one that sends its stream.
+
+    That server's arguments, mounts and files are unknown until its node has logged in, and by then clients can, too.
+    """
+    is_other = database.stream is not None and database.stream.task_id not in ("", task.id)
+    return is_other and _is_at_data(state, database, task)
+
+
+def may_confirm(state: State, database: Database) -> bool:
+    """Return whether no replica could acknowledge commits without the database's stream."""
+    tasks = state.list_app_tasks(database.app)
+    return not any(may_commit_alone(state, database, task) or is_unobserved(state, database, task) for task in tasks)
+
+
+def find_server_task(state: State, database: Database) -> Task | None:
+    """Return the replica that runs on the node of the data."""
+    running = (task for task in state.list_app_tasks(database.app) if task.status.state is TaskState.RUNNING)
+    found = (task for task in running if _is_at_data(state, database, task))
+    return max(found, key=lambda task: (task.wanted, task.id), default=None)
+
+
+def _is_at_data(state: State, database: Database, task: Task) -> bool:
     if database.data is None or task.run or task.status.state.terminal:
         return False
-    is_at_data = task.node_id == state.volumes[database.data.volume].node_id
-    return is_at_data and state.specs[task.app, task.revision].database is None
+    return task.node_id == state.volumes[database.data.volume].node_id
 
 
 def list_volume_databases(state: State, volume: str) -> list[Database]:
@@ -69,6 +95,15 @@ def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
         if confirmer != node_id:
             return f"only node {confirmer} is known to have all commits of database {short(name)}"
     return ""
+
+
+def list_confirmed_databases(state: State, group: VolumeGroup, node_id: str) -> list[str]:
+    """Return the databases of which the mirror on `node_id` has received every acknowledged commit.
+
+    A writer without a fence may have gone on alone while it was cut off, and then nothing is known.
+    """
+    confirmers = map_confirmers(state, group) if group.fence == "armed" else {}
+    return [name for name, confirmer in confirmers.items() if confirmer == node_id]
 
 
 def list_archiving_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
@@ -120,6 +155,27 @@ def explain_other_major(state: State, spec: AppSpec) -> str:
     is_mounted = any(mount.may_mean(data.volume) for mount in spec.volumes)
     was_named = any(mount.may_mean(data.volume) for mount in state.apps[spec.name].spec.volumes)
     return describe_other_major(spec, major or 0, data.major) if is_mounted or not was_named else ""
+
+
+def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
+    """Return why the spec's server would refuse to start with the replication slots in its data; "" if it would not."""
+    database = state.databases.get(spec.name)
+    data = None if database is None else find_present_data(state, database)
+    if data is None or not (count_copies(state, data.volume) > 1 or list_archiving_schedules(state, data)):
+        return ""
+    # A server that has such an option already has no slots.
+    if _find_slotless_option(state.apps[spec.name].spec) or not (option := _find_slotless_option(spec)):
+        return ""
+    return (
+        f"with {option}, PostgreSQL does not start while it has the replication slots of database {short(spec.name)}:"
+        f" leave the option out, or first run `hivemind app update {in_command(spec.name, spec.namespace)}"
+        " --database off`"
+    )
+
+
+def _find_slotless_option(spec: AppSpec) -> str:
+    options = read_options(word for part in (spec.entrypoint, spec.command, spec.args) for word in part or ())
+    return next((f"{name}={value}" for name, value in options.items() if forbids_slots(name, value)), "")
 
 
 def describe_other_major(spec: AppSpec, of_image: int, of_data: int) -> str:

@@ -198,6 +198,7 @@ class ContainerParts:
             backups=backups,
             find_link=self.mirrors.find_link,
             is_unfenced=OverrideFile(config.data_dir).taken.exists,
+            locate_volume=volume_data.locate,
         )
         helpers = Helpers(core.engine, images.pulls, core.identity.cluster_id, node_id)
         self.databases: NodeDatabases = NodeDatabases(

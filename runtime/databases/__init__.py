@@ -7,11 +7,15 @@ helpers       containers of the database's image beside its replica
 
 On the node of the server:
 
-watch         the work for one running server, and its alerts
+watch         the work for one running server
 session       a `psql` in the server's container
 server        what is asked of the server and changed there; `settings` is pure, and has the text of its files
+preconditions pure: the settings that replication and the archive depend on; `layout` checks the data directory
+postmaster    the server's processes and files, without a login
 positions     pure: places in the WAL, and the names of its files
 confirmation  keeps a mirror confirming the commits, and the cluster's record of that true
+fallback      withdraws that record, and releases the commits, while `confirmation` cannot run
+commit_alerts the alerts about both; `waiters` measures for how long commits are blocked
 archiving     runs an archiver for each backup schedule, and raises their alerts
 archiver      sends the WAL to the target of a backup schedule
 archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore

@@ -12,20 +12,21 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Protocol
 
 import structlog
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.commands import ConfirmWalStream, OpenWalStream
 from consensus.model.database import WalStream
 from consensus.queries.copy_records import is_away
-from consensus.queries.databases import find_data_group, find_stream, map_confirmers
+from consensus.queries.databases import find_data_group, find_server_task, find_stream, map_confirmers, may_confirm
 from consensus.queries.volume_groups import count_copies
-from consensus.replica.attempts import try_command
+from consensus.replica.attempts import Attempt, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.backoff import Backoff
@@ -33,6 +34,7 @@ from runtime.databases.server import Progress
 from runtime.databases.services import ServerStatus
 from runtime.databases.session import QueryFailed, describe_first
 from runtime.databases.settings import MOST_KEPT_MIB, PREFIX
+from runtime.databases.waiters import Waiters
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
@@ -46,6 +48,9 @@ _START_S = 40.0
 _TICK_S, _QUICK_TICK_S = 1.0, 0.2
 _FRESH_S = 30.0
 """The age up to which a mirror's round shows that it can keep up."""
+_WAKE_S = 1.5
+_APPLY_S = 60.0
+"""For how long after such a commit sessions with `remote_apply` are looked for more often, and reported."""
 _TRIM_BYTES = 16 << 20
 _MOST_UNTRIMMED_BYTES = MOST_KEPT_MIB << 20
 _FIRST_PAUSE_S, _LAST_PAUSE_S = 2.0, 60.0
@@ -59,6 +64,7 @@ class Commits(Protocol):
     async def settle(self) -> None: ...
     async def admit(self, stream_id: str) -> str: ...
     async def dismiss(self) -> None: ...
+    async def acknowledge(self, waiters: Collection[str]) -> None: ...
 
 
 class Delivered(Protocol):
@@ -76,23 +82,29 @@ class RoundLink(Protocol):
     async def deliver(self) -> Delivered: ...
 
 
-class ConfirmationDeps(Struct, frozen=True, kw_only=True):
-    """What reaches the cluster and the mirrors.
+class RecordDeps(Struct, frozen=True, kw_only=True):
+    """What reaches the cluster. `is_unfenced`: whether an admin lets this node's writers serve without a leader."""
+
+    node_id: str
+    get_state: Callable[[], State]
+    proposer: Proposer
+    is_unfenced: Callable[[], bool]
+
+
+class ConfirmationDeps(RecordDeps, frozen=True, kw_only=True):
+    """What also reaches the mirrors.
 
     Attributes:
         find_link: `(group id, epoch, node id)` → the link that sends the rounds, if this node has one.
         receive: `(stream, password, resumes)` → returns when the receiver has logged in. Raises VolumeError.
         trim: `(stream, position)`, as `TrimRequest`. Raises VolumeError.
-        is_unfenced: whether an admin lets this node's writers serve without a leader.
+        obstacle: why no copy is to confirm the commits, whatever the server says.
     """
 
-    node_id: str
-    get_state: Callable[[], State]
-    proposer: Proposer
     find_link: Callable[[str, int, str], RoundLink | None]
     receive: Callable[[WalStream, str, bool], Awaitable[None]]
     trim: Callable[[WalStream, int], Awaitable[None]]
-    is_unfenced: Callable[[], bool]
+    obstacle: str = ""
 
 
 class _GivenUp(Exception):
@@ -101,6 +113,28 @@ class _GivenUp(Exception):
 
 def name_standby(stream_id: str) -> str:
     return f"{PREFIX}{stream_id}"
+
+
+def must_wait(state: State, app: str) -> bool:
+    """Return whether the commits of a database are to wait while no mirror confirms them."""
+    row, database = state.apps.get(app), state.databases.get(app)
+    if row is None or database is None or database.data is None:
+        return False
+    return row.spec.without_copy == "wait" and count_copies(state, database.data.volume) > 1
+
+
+def needs_no_record(deps: RecordDeps, app: str, attempt: Attempt) -> bool:
+    """Return whether commits may go on alone although the attempt to end their stream has failed.
+
+    They may if no copy takes over on the strength of the record, or if an admin answers for that.
+    """
+    state = deps.get_state()
+    database = state.databases.get(app)
+    group = None if database is None else find_data_group(state, database)
+    if attempt.is_refused and group is None:
+        # As for restored data, whose files name the receiver of another cluster.
+        return True
+    return (group is not None and group.fence == "off") or deps.is_unfenced()
 
 
 class Confirmation:
@@ -112,6 +146,7 @@ class Confirmation:
 
     def __init__(self, app: str, server: Commits, deps: ConfirmationDeps) -> None:
         self.status = ServerStatus()
+        self.waiters = Waiters()
         self._app = app
         self._server = server
         self._deps = deps
@@ -121,6 +156,22 @@ class Confirmation:
         self._pauses: dict[str, Backoff] = {}
         self._again_at_s: dict[str, float] = {}
         self._has_slots = True
+        self._may_have_record = True
+        """Whether the cluster may have a stream, or may yet get one by a command that is on its way."""
+        self._required: str | None = None
+        self._is_confirming = False
+        self._last: Progress | None = None
+        self._applied_s = -math.inf
+        """When a commit last waited for the receiver to replay it."""
+
+    @property
+    def risk(self) -> str:
+        """What slows the commits, or may soon; "" if nothing is known to."""
+        if self._last is not None and self._last.reload_error:
+            return f"{_describe_reload_error(self._last)}. It may not start again, and its copy cannot be replaced"
+        if trio.current_time() - self._applied_s < _APPLY_S:
+            return "a session commits with synchronous_commit = remote_apply, which delays each commit: set it to on"
+        return ""
 
     async def run(self) -> None:
         """Run until cancelled. Raises SessionLost and QueryFailed."""
@@ -129,52 +180,63 @@ class Confirmation:
                 await self._follow(stream)
             await self._move_on()
             if self._find_stream() is None:
-                await trio.sleep(_TICK_S)
+                is_stuck = self.status.commits == "waiting" and not self._waits()
+                await trio.sleep(_QUICK_TICK_S if is_stuck and not self._may_have_record else _TICK_S)
+
+    async def _observe(self, standby: str) -> Progress:
+        seen = await self._server.observe(standby)
+        self._last = replace(seen, obstacle=self._deps.obstacle or seen.obstacle)
+        self.waiters.note(seen.waiters)
+        return self._last
+
+    async def _require(self, standby: str, seen: Progress) -> None:
+        # While the server ignores its files, writing them again changes nothing.
+        if not seen.reload_error or standby != self._required:
+            await self._server.require(standby)
+            self._required = standby
 
     def _find_stream(self) -> WalStream | None:
         state = self._deps.get_state()
         stream = find_stream(state, state.databases[self._app]) if self._app in state.databases else None
         if stream is None or stream.id == self._ended:
             return None
+        task = find_server_task(state, state.databases[self._app])
+        if task is not None and stream.task_id not in ("", task.id):
+            return None
         # After a failover, the former server runs on for a moment. Its WAL must not get into its successor's stream.
         return stream if state.volume_groups[stream.group].writer == self._deps.node_id else None
 
     def _waits(self) -> bool:
-        """Whether commits are to wait while no mirror confirms them."""
-        state = self._deps.get_state()
-        app, database = state.apps.get(self._app), state.databases.get(self._app)
-        if app is None or database is None or database.data is None:
-            return False
-        return app.spec.without_copy == "wait" and count_copies(state, database.data.volume) > 1
+        return must_wait(self._deps.get_state(), self._app)
 
     # -- without a stream
 
     async def _move_on(self) -> None:
         """End the recorded stream, open one to a mirror if there is a fit one, and let commits follow."""
-        seen, state = await self._server.observe(NOBODY), self._deps.get_state()
+        before, seen, state = self._last, await self._observe(NOBODY), self._deps.get_state()
         if (database := state.databases.get(self._app)) is None:
             return
-        node_id, lack = ("", seen.obstacle) if seen.obstacle else self._choose_mirror()
+        hindrance = seen.obstacle or _describe_reload_error(seen)
+        node_id, lack = ("", hindrance) if hindrance else self._choose_mirror()
         wanted = NOBODY if self._waits() and not seen.obstacle else ""
         is_ours = seen.standby.startswith(PREFIX) or not seen.standby
         self._note(seen, self._failure if lack == "paused" else lack or "a copy is about to confirm them")
         # An earlier ConfirmWalStream may still be on its way, so the state alone does not allow commits to go on.
-        if node_id or database.stream is not None or (is_ours and seen.standby not in ("", wanted)):
+        if node_id or database.stream is not None or (self._may_have_record and seen.standby not in ("", wanted)):
             attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
-            if not attempt.is_accepted and not self._needs_no_record():
+            self._may_have_record = bool(node_id) or not attempt.is_accepted
+            if not attempt.is_accepted and not needs_no_record(self._deps, self._app, attempt):
                 self._note(seen, f"the cluster cannot record that their copy is gone: {attempt.problem}")
                 return
         if is_ours and seen.standby != wanted:
-            await self._server.require(wanted)
+            await self._require(wanted, seen)
+        # The setting does not take effect while a file has an error, nor during an immediate checkpoint.
+        is_released = is_ours and not wanted and (seen.reload_error or not seen.standby)
+        if is_released and before is not None and (stuck := before.waiters & seen.waiters):
+            await self._server.acknowledge(stuck)
         if self._has_slots:
             await self._server.dismiss()
             self._has_slots = False
-
-    def _needs_no_record(self) -> bool:
-        """Whether no copy takes over on the strength of the record, or an admin answers for that."""
-        state = self._deps.get_state()
-        group = find_data_group(state, state.databases[self._app]) if self._app in state.databases else None
-        return (group is not None and group.fence == "off") or self._deps.is_unfenced()
 
     def _choose_mirror(self, but: str = "") -> tuple[str, str]:
         """Return the node for a new stream, or else why there is none; "paused" if it has just failed."""
@@ -213,7 +275,7 @@ class Confirmation:
 
     async def _follow(self, stream: WalStream) -> None:
         """Return when the stream has ended, or must be ended."""
-        self._has_slots, began_s = True, trio.current_time()
+        self._has_slots, self._may_have_record, began_s = True, True, trio.current_time()
         try:
             async with trio.open_nursery() as nursery:
                 await self._watch(stream, nursery)
@@ -231,14 +293,18 @@ class Confirmation:
     async def _watch(self, stream: WalStream, nursery: trio.Nursery) -> None:
         name, before, farthest = name_standby(stream.id), None, 0
         moved_s, started_s = trio.current_time(), -math.inf
-        has_streamed, is_confirming = stream.is_confirmed, False
+        has_streamed, self._is_confirming = stream.is_confirmed, False
         positions: deque[tuple[float, int]] = deque()
+        stored = Waiters()
         nursery.start_soon(self._trim, stream, positions)
         while (current := self._find_stream()) is not None and current.id == stream.id:
-            asked_s, seen = trio.current_time(), await self._server.observe(name)
+            asked_s, seen = trio.current_time(), await self._observe(name)
             receiver = seen.receiver
             if seen.obstacle or (current.is_confirmed and seen.standby != name):
                 raise _GivenUp(seen.obstacle or "the server no longer waits for it")
+            if seen.reload_error and seen.standby != name:
+                raise _GivenUp(_describe_reload_error(seen))
+            await self._acknowledge_stored(stored, before or seen, seen)
             if not positions or seen.position - positions[-1][1] >= _TRIM_BYTES:
                 positions.append((trio.current_time(), seen.position))
             if seen.position - positions[0][1] > _MOST_UNTRIMMED_BYTES:
@@ -255,13 +321,31 @@ class Confirmation:
             elif receiver is not None and receiver.is_streaming and receiver.flushed:
                 has_streamed = True
                 if seen.standby != name:
-                    await self._server.require(name)
-                elif receiver.is_synchronous and not (current.is_confirmed or is_confirming):
-                    is_confirming = True
+                    await self._require(name, seen)
+                elif receiver.is_synchronous and not current.is_confirmed and self._may_confirm():
+                    self._is_confirming = True
                     nursery.start_soon(self._confirm, stream)
             self._note(seen, self._explain_waiting(stream, seen), stream)
             before, farthest = seen, max(farthest, 0 if receiver is None else receiver.flushed)
-            await trio.sleep(_TICK_S if current.is_confirmed and receiver is not None else _QUICK_TICK_S)
+            is_calm = current.is_confirmed and receiver is not None and asked_s - self._applied_s > _APPLY_S
+            await trio.sleep(_TICK_S if is_calm else _QUICK_TICK_S)
+
+    async def _acknowledge_stored(self, stored: Waiters, before: Progress, seen: Progress) -> None:
+        """End the wait of commits that the receiver has stored. With `remote_apply`, they wait for a replay in vain."""
+        flushed = seen.receiver.flushed if seen.receiver is not None and seen.receiver.is_synchronous else -1
+        covered = {key for each in (before, seen) if flushed >= each.position for key in each.waiters}
+        stored.note(key for key in seen.waiters if key in covered or key in stored)
+        # On a busy machine, any commit may be slow to notice that its wait is over.
+        is_known = trio.current_time() - self._applied_s < _APPLY_S
+        if applying := stored.list_older(_QUICK_TICK_S / 2 if is_known else _WAKE_S):
+            self._applied_s = trio.current_time()
+            await self._server.acknowledge(applying)
+
+    def _may_confirm(self) -> bool:
+        state = self._deps.get_state()
+        return (
+            not self._is_confirming and self._app in state.databases and may_confirm(state, state.databases[self._app])
+        )
 
     def _explain_waiting(self, stream: WalStream, seen: Progress) -> str:
         if self._is_awaited(stream):
@@ -282,6 +366,9 @@ class Confirmation:
         confirm = ConfirmWalStream(self._app, stream.id)
         while not (await try_command(self._deps.proposer, confirm)).is_answered:  # noqa: ASYNC110
             await trio.sleep(_TICK_S)
+        # The command may have been refused, or may be undone, while the stream goes on.
+        await trio.sleep(_TICK_S)
+        self._is_confirming = False
 
     async def _deliver_round(self, stream: WalStream) -> None:
         """Return when the mirror has a round with all commits up to now."""
@@ -317,6 +404,10 @@ class Confirmation:
                 continue
             while positions[0][1] < covered[-1]:
                 positions.popleft()
+
+
+def _describe_reload_error(seen: Progress) -> str:
+    return seen.reload_error and f"the server cannot reload its settings: {seen.reload_error}"
 
 
 def _has_moved(before: Progress | None, seen: Progress, farthest: int) -> bool:

@@ -28,7 +28,17 @@ from runtime.databases.rehearsal import Rehearsals
 from runtime.databases.restore import Restorer
 from runtime.databases.restore_losses import list_losses
 from runtime.databases.server import Moment
-from runtime.databases.services import RANGES, RECEIVE, RESTORE, STATUS, TRIM, Restored, RestoreRequest, ServerStatus
+from runtime.databases.services import (
+    RANGES,
+    RECEIVE,
+    RESTORE,
+    STATUS,
+    TRIM,
+    WHOLE,
+    Restored,
+    RestoreRequest,
+    ServerStatus,
+)
 from runtime.databases.session import open_session
 from runtime.databases.upgrade import Upgrader
 from runtime.databases.verification import CheckBackup, verify_archive
@@ -92,6 +102,7 @@ class NodeDatabases:
         deps.nodes.serve(RESTORE, self._restore)
         deps.nodes.serve(RECEIVE, self.receivers.receive)
         deps.nodes.serve(TRIM, self.receivers.trim)
+        deps.nodes.serve(WHOLE, self.receivers.list_whole)
 
     async def _report(self, apps: list[str]) -> dict[str, ServerStatus]:
         return {app: self._watches[app][1].status for app in apps if app in self._watches}

@@ -215,10 +215,23 @@ class Receivers:
             stream, group = self._find_own_stream(database.app), find_data_group(state, database)
             if stream is None or group is None or group.failover is None or group.failover.ordered:
                 continue
-            about = folders.get(stream.id)
-            is_whole = about is not None and replay.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
-            if stream.is_confirmed and not is_whole:
+            if stream.is_confirmed and not self._is_whole(stream, folders):
                 raise VolumeNotHere(f"node {self._node_id} has lost the last commits of database {short(database.app)}")
+
+    def _is_whole(self, stream: WalStream, folders: dict[str, _Folder]) -> bool:
+        about = folders.get(stream.id)
+        return about is not None and replay.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
+
+    async def list_whole(self, _: None) -> list[str]:
+        """Handle WHOLE."""
+
+        def find() -> list[str]:
+            folders = self._list_folders()
+            streams = {about.app: self._find_own_stream(about.app) for about in folders.values()}
+            return sorted(app for app, stream in streams.items() if stream and self._is_whole(stream, folders))
+
+        with _translate_errors():
+            return await trio.to_thread.run_sync(find)
 
     async def clean(self) -> bool:
         """Stop the receivers of streams that have ended, and delete their WAL once it is of no use.

@@ -17,11 +17,13 @@ from typing import TypeVar
 import msgspec
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.database import OLDEST_MAJOR
-from runtime.databases import settings
+from runtime.databases import preconditions, settings
 from runtime.databases.positions import Timeline, format_position, name_history, parse_history
-from runtime.databases.session import QueryFailed, Session, quote
+from runtime.databases.preconditions import Configuration, Override
+from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first, quote
 from runtime.databases.settings import PREFIX, ROLE
 
 T = TypeVar("T")
@@ -33,29 +35,53 @@ _FACTS = """
     current_setting('data_directory') AS data_directory,
     current_setting('port')::int AS port,
     current_setting('shared_preload_libraries') AS preloaded,
-    current_setting('wal_level') <> 'minimal' AND current_setting('max_wal_senders') <> '0' AS sends_wal,
+    (SELECT source FROM pg_settings WHERE name = 'synchronous_commit') AS commit_source,
     pg_is_in_recovery() AS is_standby,
     (SELECT rolname FROM pg_roles WHERE oid = 10) AS superuser,
     (SELECT system_identifier::text FROM pg_control_system()) AS system,
     (SELECT bytes_per_wal_segment FROM pg_control_init()) AS segment_bytes"""
-_PROGRESS = f"""
+_NAMES = f"ANY ('{{{','.join(preconditions.NAMES)}}}')"
+_CONFIGURATION = f"""(WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings) SELECT to_json(one) FROM (SELECT
+    (SELECT json_object_agg(name, json_build_object('value', reset_val, 'source', source))
+        FROM pg_settings WHERE name = {_NAMES}) AS running,
+    (SELECT coalesce(json_agg(json_build_object('name', lower(name), 'value', setting, 'file', sourcefile)
+        ORDER BY seqno), '[]') FROM files WHERE lower(name) = {_NAMES}) AS entries,
+    (SELECT CASE WHEN bool_or(applied) THEN '' ELSE coalesce(min(concat(error, ' in ' || sourcefile,
+        ', line ' || sourceline)) FILTER (WHERE error IS NOT NULL), '') END FROM files) AS reload_error,
+    encode(coalesce(pg_read_binary_file('postmaster.opts', 0, 65536, true), ''), 'escape') AS command_line,
+    (SELECT coalesce(json_agg(json_build_object('role_id', setrole::bigint, 'role', coalesce(rolname, ''),
+        'database_id', setdatabase::bigint, 'database', coalesce(datname, ''), 'value', split_part(item, '=', 2))
+        ORDER BY setrole, setdatabase), '[]')
+        FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
+            unnest(setconfig) item
+        WHERE item ~* '^synchronous_commit=' AND rolcanlogin IS NOT false) AS overrides,
+    (SELECT coalesce(min(spcname::text), '') FROM pg_tablespace WHERE spcname !~ '^pg_') AS tablespace,
+    (pg_stat_file('standby.signal', true)).size IS NOT NULL AS has_standby_signal) one)"""
+_WAITER = "concat_ws(' ', pid, backend_xid, extract(epoch FROM query_start))"
+_WAITERS = "pg_stat_activity WHERE wait_event = 'SyncRep'"
+# The position is read after the waiters, so that it includes their commits.
+_OBSERVATION = f"""
+    extract(epoch FROM now()) AS at_s,
+    ARRAY(SELECT {_WAITER} FROM {_WAITERS}) AS waiters,
     {_FLUSHED} AS position,
     current_setting('synchronous_standby_names') AS standby,
     position('{settings.SWITCH}'::bytea IN pg_read_binary_file('{settings.AUTOMATIC}')) > 0 AS is_included,
-    EXISTS (SELECT FROM pg_tablespace WHERE spcname !~ '^pg_') AS has_tablespaces,
-    CASE WHEN EXISTS (SELECT FROM pg_db_role_setting WHERE 'synchronous_commit=remote_apply' = ANY (setconfig))
-        THEN 'remote_apply' ELSE (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit')
-    END AS waits_for"""
+    {_CONFIGURATION} AS configuration"""
 
 
 class Facts(Struct, frozen=True, kw_only=True):
-    """What does not change while the server runs. `system` tells the results of one `initdb` from all others."""
+    """What does not change during a session.
+
+    Attributes:
+        commit_source: where the session's first `synchronous_commit` is from, in the words of `pg_settings`.
+        system: tells the results of one `initdb` from all others.
+    """
 
     major: int
     data_directory: str
     port: int
     preloaded: str
-    sends_wal: bool
+    commit_source: str
     is_standby: bool
     superuser: str
     system: str
@@ -77,24 +103,27 @@ class Progress(Struct, frozen=True, kw_only=True):
     Attributes:
         position: up to which the WAL is on the server's disk.
         standby: the receiver that commits wait for; "" for none.
-        waits_for: the setting `synchronous_commit`.
+        waiters: identify the commits that wait for a standby, all of which are before `position`.
+        obstacle: why no copy can confirm the commits; "" if one can.
+        reload_error: why the server ignores its files at a reload, so that `standby` cannot be changed.
     """
 
     position: int
     standby: str
     receiver: Receiver | None = None
-    is_included: bool = True
-    has_tablespaces: bool = False
-    waits_for: str = "on"
+    waiters: frozenset[str] = frozenset()
+    obstacle: str = ""
+    reload_error: str = ""
 
-    @property
-    def obstacle(self) -> str:
-        """Why no copy can confirm the commits; "" if one can."""
-        if self.standby and not self.standby.startswith(PREFIX):
-            return "the server has a setting of its own for synchronous_standby_names"
-        if self.waits_for not in ("on", "remote_write"):
-            return f"its setting synchronous_commit is {self.waits_for}, and must be on"
-        return "it has tablespaces, which are not supported" if self.has_tablespaces else ""
+
+class _Observation(Struct, frozen=True, kw_only=True):
+    at_s: float
+    waiters: frozenset[str]
+    position: int
+    standby: str
+    is_included: bool
+    configuration: Configuration
+    receiver: Receiver | None = None
 
 
 class Moment(Struct, frozen=True, kw_only=True):
@@ -113,9 +142,7 @@ def explain_unsupported(facts: Facts) -> str:
     """Return why the server's WAL can be neither confirmed nor archived; "" if it can."""
     if facts.major < OLDEST_MAJOR:
         return f"it is PostgreSQL {facts.major}, and this needs version {OLDEST_MAJOR} or later"
-    if facts.is_standby:
-        return "it is a standby of another server"
-    return "" if facts.sends_wal else "its wal_level is minimal, or its max_wal_senders is 0"
+    return "it is a standby of another server, or is still recovering" if facts.is_standby else ""
 
 
 async def _select(session: Session, columns: str, kind: type[T]) -> T:
@@ -129,8 +156,17 @@ async def read_facts(session: Session) -> Facts:
     return await _select(session, _FACTS, Facts)
 
 
+def _render_echo(text: str) -> str:
+    """Return a shell command that prints any text."""
+    return f"echo '{base64.b64encode(text.encode(errors='surrogateescape')).decode()}' | base64 -d"
+
+
 class Server:
-    """`open_other` opens a further session, for statements that take long."""
+    """`open_other` opens a further session, for statements that take long.
+
+    Attributes:
+        configuration: as of the last `observe`.
+    """
 
     def __init__(
         self, session: Session, facts: Facts, open_other: Callable[[], AbstractAsyncContextManager[Session]]
@@ -138,6 +174,14 @@ class Server:
         self.facts = facts
         self._session = session
         self._open_other = open_other
+        self.configuration = Configuration(running={})
+        self._observed_s = 0.0
+        self._overrides: dict[Override, tuple[float, float]] = {}
+        """Between which times of the server's clock a session may have begun with each of these."""
+
+    @property
+    def busy_s(self) -> float:
+        return self._session.busy_s
 
     async def prepare(self) -> None:
         """Make the session and the server's settings fit for all other methods."""
@@ -145,6 +189,17 @@ class Server:
         await self._session.ask("SET synchronous_commit = local")
         await self._run_program("[ ! -L pg_wal ]", "its pg_wal is outside of the data directory")
         await self._include_own()
+        await self.observe("")
+
+    async def test_login(self) -> str:
+        """Return why a new session fails, as it would after a restart; "" if it works. Raises nothing."""
+        problem = ""
+        try:
+            async with self._open_other() as other:
+                await other.ask("SELECT 1")
+        except* (SessionLost, QueryFailed) as errors:
+            problem = describe_first(errors)
+        return problem
 
     async def release(self) -> None:
         """Take all that this class has added out of the server."""
@@ -159,11 +214,13 @@ class Server:
 
     async def _include_own(self) -> None:
         before = await self._read(settings.AUTOMATIC)
-        limit = await self._session.ask("SELECT setting FROM pg_settings WHERE name = 'max_slot_wal_keep_size'")
-        limits_slots = limit.decode() in ("-1", str(settings.MOST_KEPT_MIB))
-        after = settings.render_automatic(before, self.facts.data_directory, limits_slots=limits_slots)
+        own_limit = await self._session.ask(
+            "SELECT setting FROM pg_file_settings WHERE lower(name) = 'max_slot_wal_keep_size'"
+            f" AND setting NOT IN ('-1', '{settings.MOST_KEPT_MIB}MB')"
+        )
+        after = settings.render_automatic(before, self.facts.data_directory, limits_slots=not own_limit)
         if after != before:
-            await self._write(settings.AUTOMATIC, after)
+            await self._write(settings.AUTOMATIC, after, replaces=before)
         await self._session.ask("SELECT pg_reload_conf()")
 
     async def read_file(self, path: str, start: int, size: int) -> bytes:
@@ -177,10 +234,13 @@ class Server:
     async def _read(self, path: str) -> str:
         return (await self.read_file(path, 0, 1 << 20)).decode(errors="surrogateescape")
 
-    async def _write(self, name: str, text: str) -> None:
-        """Replace a file of the data directory, durably."""
-        data = base64.b64encode(text.encode(errors="surrogateescape")).decode()
-        script = f"echo '{data}' | base64 -d >{name}.new && sync {name}.new && mv {name}.new {name} && sync ."
+    async def _write(self, name: str, text: str, *, replaces: str | None = None) -> None:
+        """Replace a file of the data directory, durably. With `replaces`, only if the file still has that text."""
+        move = f"mv {name}.new {name}"
+        if replaces is not None:
+            # An ALTER SYSTEM may have come since the file was read. The next `observe` then tries again.
+            move = f'if [ "$({_render_echo(replaces)})" = "$(cat {name})" ]; then {move}; else rm {name}.new; fi'
+        script = f"{_render_echo(text)} >{name}.new && sync {name}.new && {move} && sync ."
         await self._run_program(script, f"its file {name} cannot be written")
 
     async def _run_program(self, script: str, problem: str) -> None:
@@ -198,10 +258,49 @@ class Server:
                 coalesce(flush_lsn - '0/0', 0) AS flushed, coalesce(reply_time::text, '') AS replied
             FROM pg_stat_replication WHERE application_name = {quote(standby)} AND usename = '{ROLE}'
             ORDER BY backend_start DESC LIMIT 1) one) AS receiver"""
-        progress = await _select(self._session, f"{_PROGRESS}, {receiver}", Progress)
-        if not progress.is_included:
+        seen = await _select(self._session, f"{_OBSERVATION}, {receiver}", _Observation)
+        if not seen.is_included:
             await self._include_own()
-        return progress
+        # `prepare` has hidden the source, but not the value.
+        running = seen.configuration.running
+        level = replace(running["synchronous_commit"], source=self.facts.commit_source)
+        self.configuration = found = replace(seen.configuration, running={**running, "synchronous_commit": level})
+        lingering = await self._explain_lingering(found.overrides, seen.at_s)
+        return Progress(
+            position=seen.position,
+            standby=seen.standby,
+            receiver=seen.receiver,
+            waiters=seen.waiters,
+            obstacle=preconditions.explain_obstacle(found) or lingering,
+            reload_error=found.reload_error,
+        )
+
+    async def _explain_lingering(self, overrides: Collection[Override], at_s: float) -> str:
+        """Name a session that has kept the `synchronous_commit` which its role or database had at its login."""
+        for override in overrides:
+            if not override.is_safe:
+                self._overrides[override] = self._overrides.get(override, (self._observed_s,))[0], math.inf
+        self._observed_s, problem = at_s, ""
+        for override, (first_s, last_s) in list(self._overrides.items()):
+            if override in overrides:
+                continue
+            self._overrides[override] = first_s, (last_s := min(last_s, at_s))
+            pid = await self._session.ask(
+                "SELECT min(pid) FROM pg_stat_activity WHERE backend_type = 'client backend'"
+                f" AND application_name <> 'hivemind' AND {override.role_id} IN (0, usesysid::bigint)"
+                f" AND {override.database_id} IN (0, datid::bigint)"
+                f" AND extract(epoch FROM backend_start) BETWEEN {first_s} AND {last_s}"
+            )
+            if pid.isdigit():
+                problem = f"synchronous_commit was {override.describe()}, and session {int(pid)} must still reconnect"
+            else:
+                del self._overrides[override]
+        return problem
+
+    async def acknowledge(self, waiters: Collection[str]) -> None:
+        """End the wait of these commits. They succeed, and their clients get a warning."""
+        keys = ", ".join(map(quote, waiters))
+        await self._session.ask(f"SELECT pg_cancel_backend(pid) FROM {_WAITERS} AND {_WAITER} IN ({keys})")
 
     async def require(self, standby: str) -> None:
         """Let commits wait for the receiver of that name, also after a restart; with "" for none."""
@@ -211,15 +310,20 @@ class Server:
     async def settle(self) -> None:
         """Return when every commit that begins later follows the last `require`."""
         # Sessions learn of the setting from the checkpointer, which reads it before it begins a checkpoint.
-        async with self._open_other() as other:
-            await other.ask("CHECKPOINT", timeout_s=math.inf)
+        try:
+            async with self._open_other() as other:
+                await other.ask("CHECKPOINT", timeout_s=math.inf)
+        except* SessionLost as errors:
+            # The first session may well go on, and the archive with it.
+            raise QueryFailed(f"Hivemind cannot log in: {describe_first(errors)}") from errors
 
     async def admit(self, stream_id: str) -> str:
         """Let a receiver connect, with a slot that is named after its stream. Returns its new password."""
         password, slot = secrets.token_hex(24), f"{STREAM_SLOTS}{stream_id}"
         verb = "ALTER" if await self._session.ask(f"SELECT 1 FROM pg_roles WHERE rolname = '{ROLE}'") else "CREATE"
         await self._session.ask("SET password_encryption = 'scram-sha-256'")
-        await self._session.ask(f"{verb} ROLE {ROLE} LOGIN REPLICATION PASSWORD '{password}'")
+        options = f"LOGIN REPLICATION CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD '{password}'"
+        await self._session.ask(f"{verb} ROLE {ROLE} {options}")
         hba = (await self._session.ask("SHOW hba_file")).decode(errors="replace")
         if settings.HBA_LINE.split() not in map(str.split, (await self._read(hba)).splitlines()):
             script = f"printf '\\n%s\\n' '{settings.HBA_LINE}' >>{shlex.quote(hba)}"

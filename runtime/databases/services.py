@@ -148,3 +148,5 @@ RESTORE = Service("database.restore", RestoreRequest, Restored, _RESTORE_S, VOLU
 RECEIVE = Service("database.receive", ReceiveRequest, NOTHING, 30.0, VOLUME_ERRORS)
 """Answers once the receiver has logged in."""
 TRIM = Service("database.trim", TrimRequest, NOTHING, 10.0, VOLUME_ERRORS)
+WHOLE = Service("database.whole", NOTHING, list[str], 10.0, VOLUME_ERRORS)
+"""Answers with the keys of the databases whose stream goes to the node, and of which it lacks no received WAL."""

@@ -52,11 +52,17 @@ class Session:
         self._asked = 0
         self._send_answer, self._answers = trio.open_memory_channel[tuple[int, bool, bytes]](math.inf)
         self._problem = ""
+        self._asked_s: float | None = None
+
+    @property
+    def busy_s(self) -> float:
+        """For how long the present statement has been without a response."""
+        return 0.0 if self._asked_s is None else trio.current_time() - self._asked_s
 
     async def ask(self, statement: str, *, timeout_s: float = ANSWER_S) -> bytes:
         """Run one statement, and return its rows as lines. Raises QueryFailed and SessionLost."""
         async with self._lock:
-            self._asked += 1
+            self._asked, self._asked_s = self._asked + 1, trio.current_time()
             ending = f"\\if :ERROR\n\\echo :LAST_ERROR_MESSAGE\n\\endif\n\\echo {_MARK} {self._asked} :ERROR"
             try:
                 # Half a statement would change the meaning of the next one.
@@ -70,6 +76,8 @@ class Session:
                 raise SessionLost("the server does not answer") from None
             except (EngineError, trio.EndOfChannel) as error:
                 raise SessionLost(self._problem or str(error)) from error
+            finally:
+                self._asked_s = None
         if has_failed:
             raise QueryFailed(" ".join(rows.decode(errors="replace").split())[:300])
         return rows.removesuffix(b"\n")
@@ -97,11 +105,15 @@ class Session:
 
 
 @asynccontextmanager
-async def open_session(engine: Engine, engine_id: str) -> AsyncIterator[Session]:
-    """Connect as the image's superuser, once the server is ready. Raises SessionLost, in an exception group."""
+async def open_session(engine: Engine, engine_id: str, data_directory: str = "") -> AsyncIterator[Session]:
+    """Connect as the image's superuser, once the server is ready. Raises SessionLost, in an exception group.
+
+    The lock file in `data_directory`, by default PGDATA, names the server's socket.
+    """
+    env = {"PGDATA": data_directory} if data_directory else None
     try:
         async with (
-            engine.exec_stream(engine_id, build_preset_command("postgres", "session")) as stream,
+            engine.exec_stream(engine_id, build_preset_command("postgres", "session"), env=env) as stream,
             trio.open_nursery() as nursery,
         ):
             session = Session(stream)

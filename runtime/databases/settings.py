@@ -24,7 +24,8 @@ REPLAY = "\nrestore_command = 'false hivemind'\nhot_standby = 'off'\n"
 
 _LIMIT = f"max_slot_wal_keep_size = '{MOST_KEPT_MIB}MB'"
 # ALTER SYSTEM writes the file anew, with the settings of an included file in place of the `include`.
-_OURS = re.compile(rf"include_if_exists '{re.escape(SWITCH)}/|synchronous_standby_names = '{PREFIX}|{_LIMIT}$")
+# `postmaster` makes a comment of the setting by overwriting its first letter.
+_OURS = re.compile(rf"include_if_exists '{re.escape(SWITCH)}/|[s#]ynchronous_standby_names = '{PREFIX}|{_LIMIT}$")
 
 
 def render_own(standby: str) -> str:

@@ -1,47 +1,55 @@
-"""The work for one running server: the report of its data, its confirmation with its alert, and its archivers."""
+"""The work for one running server: the report of its data, its confirmation or the fallback, and its archivers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import structlog
 import trio
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
-from consensus import clock
 from consensus.commands import ForgetDatabase, ReportDatabase
-from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, WalStream
-from consensus.model.namespace import short
 from consensus.model.task import Task
-from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_confirmer
-from consensus.queries.volume_groups import count_copies
+from consensus.queries.volume_groups import is_in_pool
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.databases.archiving import Archiving
-from runtime.databases.confirmation import Confirmation, ConfirmationDeps, RoundLink
+from runtime.databases.commit_alerts import CommitAlerts
+from runtime.databases.confirmation import STALL_S, Confirmation, ConfirmationDeps, RecordDeps, RoundLink
+from runtime.databases.fallback import Cause, Fallback
+from runtime.databases.layout import explain_layout
+from runtime.databases.postmaster import Postmaster
+from runtime.databases.preconditions import explain_incomplete, explain_no_slots
 from runtime.databases.server import Facts, Server, explain_unsupported, read_facts
 from runtime.databases.services import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
 from runtime.databases.session import QueryFailed, SessionLost, describe_first, open_session
+from runtime.databases.settings import PREFIX
 from runtime.databases.versions import locate_in_volume
-from runtime.engine.base import Engine
+from runtime.engine.base import Engine, VolumeState
+from runtime.engine.errors import EngineError
 from runtime.peers.nodes import Nodes
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-UNCONFIRMED_S = 15.0
-"""How long commits may be unconfirmed before the alert. A move or a restart takes less."""
-LATE_S = 120.0
-"""How long the node may have no session with the server before the alert."""
+LOGIN_TEST_S = 30.0
+"""How often a new login is tested. The session outlives a change of the password, but not a restart."""
+_LOGIN_AGAIN_S = 5.0
+_TICK_S = 1.0
+_LOCK_FILE_S = 5.0
+_STARTING = "the server is starting"
+_NO_LOGIN = "Hivemind has not been able to log in yet"
+_UNSEEN = "the daemon does not see the server's processes, so it could not release blocked commits"
 
 
 class WatchDeps(Struct, frozen=True, kw_only=True):
@@ -54,10 +62,15 @@ class WatchDeps(Struct, frozen=True, kw_only=True):
     backups: VolumeBackups
     find_link: Callable[[str, int, str], RoundLink | None]
     is_unfenced: Callable[[], bool]
+    locate_volume: Callable[[str], Awaitable[VolumeState]]
 
 
 class _Unfit(Exception):
     """The server cannot be protected as it is; the text says why."""
+
+
+class _Postponed(Exception):
+    """The next attempt may succeed, so commits that are to wait for a copy go on waiting; the text says why."""
 
 
 class ServerWatch:
@@ -70,9 +83,22 @@ class ServerWatch:
         self._spec = spec
         self._engine_id = engine_id
         self._deps = deps
+        self._record = RecordDeps(
+            node_id=deps.nodes.node_id,
+            get_state=lambda: deps.fsm.state,
+            proposer=deps.proposer,
+            is_unfenced=deps.is_unfenced,
+        )
+        self._postmaster = Postmaster()
+        self._fallback = self._make_fallback()
         self._confirmation: Confirmation | None = None
-        self._problem = "the server is starting"
-        self._confirmed_s = trio.current_time()
+        self._server: Server | None = None
+        self._turn = trio.Lock()
+        """Keeps a confirmation from starting in the middle of a step of the fallback."""
+        self._attempt = trio.CancelScope()
+        self._cause: Cause = "connecting"
+        self._problem = _STARTING
+        self._login_problem = ""
         self.archiving = Archiving(
             task.app,
             spec,
@@ -85,8 +111,8 @@ class ServerWatch:
 
     @property
     def status(self) -> ServerStatus:
-        own = ServerStatus(problem=self._problem) if self._confirmation is None else self._confirmation.status
-        return replace(own, archives=self.archiving.status)
+        own = self._fallback.status if self._confirmation is None else self._confirmation.status
+        return replace(own or ServerStatus(problem=self._problem), archives=self.archiving.status)
 
     async def run(self) -> None:
         """Run until cancelled, or until an app that is no longer a database has been released."""
@@ -94,30 +120,43 @@ class ServerWatch:
             if self._spec.database is not None:
                 nursery.start_soon(self._keep_alerts)
                 nursery.start_soon(self.archiving.keep_alerts)
+            nursery.start_soon(self._guard)
             pauses = Backoff(first_s=0.25, last_s=15.0)
             while True:
                 began_s = trio.current_time()
-                try:
-                    await self._attend()
-                except* (SessionLost, QueryFailed, _Unfit) as errors:
-                    self._note_problem(describe_first(errors))
-                else:
-                    if self._spec.database is None:
-                        return
-                finally:
-                    self._confirmation = None
+                if await self._try_to_attend() and self._spec.database is None:
+                    break
                 if trio.current_time() - began_s > 15.0:
                     pauses.reset()
+                await self._fall_back()
                 await trio.sleep(pauses.next_s())
+            nursery.cancel_scope.cancel()
 
-    def _note_problem(self, problem: str) -> None:
-        if problem != self._problem:
+    async def _try_to_attend(self) -> bool:
+        """Return whether `_attend` has returned. However it ends, the fallback then has the server."""
+        has_returned, is_unfit, problem = False, False, "the server does not answer"
+        try:
+            with trio.CancelScope() as self._attempt:
+                await self._attend()
+                has_returned, problem = True, _NO_LOGIN
+        except* _Unfit as errors:
+            is_unfit, problem = True, describe_first(errors)
+        except* SessionLost as errors:
+            problem = f"Hivemind has no session with the server: {describe_first(errors)}"
+        except* (QueryFailed, VolumeError, _Postponed) as errors:
+            problem = describe_first(errors)
+        finally:
+            had_session, self._confirmation, self._server = self._confirmation is not None, None, None
+        if problem != self._problem and not has_returned:
             log.info("database_not_attended", app=self._app, reason=problem)
-        self._problem = problem
+        # A session that has ended is no reason to withdraw anything, if the next one follows at once.
+        has_failed = (not had_session or self._attempt.cancelled_caught) and bool(await self._postmaster.inspect())
+        self._cause, self._problem = "unfit" if is_unfit else "failed" if has_failed else "connecting", problem
+        return has_returned
 
     async def _attend(self) -> None:
         """Return when the facts about the data have changed, or the server is released."""
-        connect = partial(open_session, self._deps.engine, self._engine_id)
+        connect = partial(open_session, self._deps.engine, self._engine_id, await self._find_data_directory())
         async with connect() as session:
             facts = await read_facts(session)
             server = Server(session, facts, connect)
@@ -126,13 +165,105 @@ class ServerWatch:
                 return
             data = await self._report(facts)
             if unsupported := explain_unsupported(facts):
-                raise _Unfit(unsupported)
+                raise _Postponed(unsupported)
+            seen = await self._postmaster.find_directory()
+            if seen is not None and (misplaced := await self._explain_layout(seen, data)):
+                await self._give_up(server, misplaced)
             await server.prepare()
-            self._problem, self._confirmation = "", Confirmation(self._app, server, self._make_deps(facts))
+            await self._check(server)
+            async with self._turn:
+                deps = self._make_deps(facts, _UNSEEN if seen is None else "")
+                self._confirmation, self._server = Confirmation(self._app, server, deps), server
+                self._fallback, self._login_problem = self._make_fallback(), ""
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._confirmation.run)
+                nursery.start_soon(self._keep_checking, server)
+                nursery.start_soon(self._keep_testing_login, server)
                 await self.archiving.keep_archivers(server, data, partial(self._describe_data, facts))
                 nursery.cancel_scope.cancel()
+
+    # -- preconditions of both the confirmation and the archive
+
+    async def _find_data_directory(self) -> str:
+        """Return the server's data directory in its container, which settings can move away from PGDATA; or ""."""
+        await self._attach()
+        with trio.move_on_after(_LOCK_FILE_S):
+            while self._postmaster.is_attached:
+                if directory := await self._postmaster.name_directory():
+                    return directory
+                await trio.sleep(0.2)
+        return ""
+
+    async def _attach(self) -> None:
+        if not self._postmaster.is_attached:
+            try:
+                self._postmaster.attach(await self._deps.engine.inspect(self._engine_id))
+            except EngineError as error:
+                raise SessionLost(str(error)) from error
+
+    async def _explain_layout(self, seen: Path, data: DataFacts) -> str:
+        if not is_in_pool(self._deps.fsm.state, data.volume):
+            return ""
+        volume = await self._deps.locate_volume(data.volume)
+        try:
+            return await trio.to_thread.run_sync(explain_layout, seen, Path(volume.path), data.directory)
+        except OSError as error:
+            raise VolumeError(f"its data directory cannot be examined: {error}") from error
+
+    async def _check(self, server: Server) -> None:
+        if problem := explain_no_slots(server.configuration):
+            await self._give_up(server, problem)
+        # Archivers go on with incomplete base backups, and show this problem.
+        self._problem = explain_incomplete(server.configuration)
+
+    async def _keep_checking(self, server: Server) -> None:
+        while True:
+            await trio.sleep(_TICK_S)
+            await self._check(server)
+
+    async def _give_up(self, server: Server, problem: str) -> None:
+        """Raise _Unfit. Slots that nobody advances would fill the disk, or keep the server from starting."""
+        await server.drop_slots(PREFIX)
+        raise _Unfit(problem)
+
+    async def _keep_testing_login(self, server: Server) -> None:
+        failure = ""
+        while True:
+            await trio.sleep(_LOGIN_AGAIN_S if failure and not self._login_problem else LOGIN_TEST_S)
+            # One failure may be a peak of connections, or the server's shutdown.
+            earlier, failure = failure, await server.test_login()
+            self._login_problem = earlier and failure
+
+    # -- without a confirmation
+
+    def _make_fallback(self) -> Fallback:
+        return Fallback(self._app, self._postmaster, self._record, self._has_engine)
+
+    async def _has_engine(self) -> bool:
+        with suppress(EngineError):
+            await self._deps.engine.ping()
+            return True
+        return False
+
+    async def _guard(self) -> None:
+        while True:
+            await trio.sleep(_TICK_S)
+            if self._server is not None and self._server.busy_s > STALL_S:
+                # The statement may wait for a lock that a blocked commit holds.
+                seen = await self._postmaster.inspect()
+                self._fallback.waiters.note(() if seen is None else seen.waiters)
+                if self._fallback.waiters.longest_s > _TICK_S:
+                    self._attempt.cancel()
+            elif self._server is not None:
+                self._fallback.waiters.note(())
+            await self._fall_back()
+
+    async def _fall_back(self) -> None:
+        async with self._turn:
+            if self._confirmation is None:
+                await self._fallback.step(self._cause, _NO_LOGIN if self._problem == _STARTING else self._problem)
+
+    # -- the record of the data
 
     async def _release(self, server: Server) -> None:
         fsm = self._deps.fsm
@@ -141,7 +272,7 @@ class ServerWatch:
         await server.release()
         attempt = await try_command(self._deps.proposer, ForgetDatabase(self._app))
         if not attempt.is_accepted:
-            raise _Unfit(attempt.problem)
+            raise _Postponed(attempt.problem)
 
     def _describe_data(self, facts: Facts) -> DataFacts:
         state = self._deps.fsm.state
@@ -163,10 +294,10 @@ class ServerWatch:
         if known is None or known.data != data:
             attempt = await try_command(self._deps.proposer, ReportDatabase(self._app, self._deps.nodes.node_id, data))
             if not attempt.is_accepted:
-                raise _Unfit(f"its data cannot be recorded: {attempt.problem}")
+                raise _Postponed(f"its data cannot be recorded: {attempt.problem}")
         return data
 
-    def _make_deps(self, facts: Facts) -> ConfirmationDeps:
+    def _make_deps(self, facts: Facts, obstacle: str) -> ConfirmationDeps:
         deps = self._deps
 
         async def receive(stream: WalStream, password: str, resumes: bool) -> None:
@@ -186,43 +317,33 @@ class ServerWatch:
             await deps.nodes.call(stream.node_id, RECEIVE, request)
 
         return ConfirmationDeps(
-            node_id=deps.nodes.node_id,
-            get_state=lambda: deps.fsm.state,
-            proposer=deps.proposer,
+            **asdict(self._record),
             find_link=deps.find_link,
             receive=receive,
             trim=lambda stream, position: deps.nodes.call(stream.node_id, TRIM, TrimRequest(stream.id, position)),
-            is_unfenced=deps.is_unfenced,
+            obstacle=obstacle,
         )
 
     # -- alerts
 
     async def _keep_alerts(self) -> None:
+        alerts = CommitAlerts(self._app, self._record)
         while True:
-            await trio.sleep(2.0)
-            state, status, now_s = self._deps.fsm.state, self.status, trio.current_time()
-            database = state.databases.get(self._app)
-            if database is None:
-                continue
-            has_copies = database.data is None or count_copies(state, database.data.volume) > 1
-            if not has_copies or (status.commits == "confirmed" and find_confirmer(state, database)):
-                self._confirmed_s = now_s
-                await self._match_alert(AlertKind.COMMITS_UNCONFIRMED, Severity.WARNING, "")
-            elif now_s - self._confirmed_s > (LATE_S if status.commits == "unknown" else UNCONFIRMED_S):
-                await self._raise_unconfirmed(status)
+            await trio.sleep(_TICK_S)
+            confirmation, fallback = self._confirmation, self._fallback
+            is_current = self._server is not None and self._server.busy_s <= STALL_S
+            blocked_s = (confirmation.waiters if confirmation and is_current else fallback.waiters).longest_s
+            # The image's first server accepts no login for as long as it makes the first database.
+            database = self._deps.fsm.state.databases.get(self._app)
+            is_new = self._cause == "connecting" and (database is None or database.data is None)
+            is_serving = confirmation is not None or (fallback.status is not None and not is_new)
+            status = confirmation.status if confirmation else fallback.status or ServerStatus(problem=self._problem)
+            await alerts.match_commits(status, is_serving=is_serving, blocked_s=blocked_s)
+            if is_serving:
+                await alerts.match_risk("" if confirmation is None else self._describe_login() or confirmation.risk)
 
-    async def _raise_unconfirmed(self, status: ServerStatus) -> None:
-        is_waiting = status.commits == "waiting"
-        effect = "They wait until one does" if is_waiting else "If its node is lost, no copy takes over by itself"
-        message = (
-            f"no copy confirms the commits of database {short(self._app)}:"
-            f" {status.problem or 'its copy is not complete yet'}. {effect} (`hivemind help postgres`)"
+    def _describe_login(self) -> str:
+        return self._login_problem and (
+            f"a new login fails: {self._login_problem}. Hivemind logs in with POSTGRES_USER and POSTGRES_PASSWORD."
+            " Once its present session ends, as at a restart, there is no automatic failover and no WAL is archived"
         )
-        severity = Severity.CRITICAL if is_waiting else Severity.WARNING
-        await self._match_alert(AlertKind.COMMITS_UNCONFIRMED, severity, message)
-
-    async def _match_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
-        """Raise the database's alert of a kind, or resolve it if `message` is empty."""
-        problem = Problem(severity, f"app/{self._app}", message) if message else None
-        for command in list(match_alert(self._deps.fsm.state, kind, self._app, problem, clock.now_s())):
-            await try_command(self._deps.proposer, command)

@@ -183,6 +183,7 @@ def database_command(rng: random.Random, state: State) -> c.AnyCommand:
         c.OpenWalStream("db", node_id, rng.choice(["", *_NODES])),
         c.ConfirmWalStream("db", stream),
         c.ReportArchives("db", {"nightly": 5.0}),
+        c.UnconfirmWalStream("db", node_id),
         c.RestoreDatabase(**new, volume=volume, cause="the restore", image=rng.choice([None, image])),
         c.BeginMajorUpgrade("db", image, rng.random() < 0.2),
         c.PassUpgradeCheck("db", upgrade, "fit"),

@@ -45,6 +45,7 @@ def test_no_commit_is_lost_and_any_second_comes_back(site: Site) -> None:
         assert load.wait_rows(but=writer) == confirmer
         outcome = load.settle("power cut", died=True)
         assert outcome.failover
+        assert outcome.failover["lossless_databases"] == ["db"]
         database.check_all()
         assert database.wait_for(protection="alone")["confirmed_by"] is None
 

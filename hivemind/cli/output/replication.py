@@ -88,6 +88,10 @@ def describe_failover(last: Mapping[str, Any]) -> str:
     loss = f"up to {format_lag(last['lag_s'])} of writes were lost"
     if last["most_lost_s"] > last["lag_s"]:
         loss += f", or up to {format_lag(last['most_lost_s'])} if node {last['former_node_id']} was only cut off"
+    if names := last.get("lossless_databases"):
+        lag = f"up to {format_lag(max(last['lag_s'], last['most_lost_s']))}"
+        databases = f"database{'s' if len(names) > 1 else ''} {', '.join(names)}"
+        return f"{databases} lost no acknowledged commit; any other files are as of {last['data_at']} ({lag} behind)"
     return f"it has the data up to {last['data_at']}; {loss}"
 
 

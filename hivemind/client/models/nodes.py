@@ -101,6 +101,7 @@ class LastFailover(Struct, frozen=True, kw_only=True):
         data_at: up to which time the copy had the data.
         lag_s: the seconds of writes that were lost if the former writer's machine died.
         most_lost_s: the same if that machine was only cut off, and went on serving.
+        lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
     """
 
     former_node_id: str
@@ -109,6 +110,7 @@ class LastFailover(Struct, frozen=True, kw_only=True):
     data_at: datetime
     lag_s: float
     most_lost_s: float
+    lossless_databases: list[str] = field(default_factory=list)
 
 
 class OngoingMove(Struct, frozen=True, kw_only=True):

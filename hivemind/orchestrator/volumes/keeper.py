@@ -17,11 +17,12 @@ from consensus.commands import (
     DelayFailover,
     FinishFailover,
 )
-from consensus.log.features import WRITERS_STAY_UP
+from consensus.log.features import OBSERVED_DATABASES, WRITERS_STAY_UP
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
 from consensus.queries.alerts import Problem, match_alerts
 from consensus.queries.copy_records import is_away
+from consensus.queries.databases import list_confirmed_databases
 from consensus.queries.volume_groups import find_group, has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
 from consensus.replica.attempts import try_command
@@ -34,6 +35,7 @@ from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE
 from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting, select_complete
 from hivemind.orchestrator.volumes.groups import Layout, Plan, make_plan, select_basis
 from hivemind.orchestrator.volumes.leases import Leases
+from runtime.databases.services import WHOLE
 from runtime.peers.nodes import Nodes
 from runtime.supervision.restarts import keep_running
 from runtime.volumes.mirrors.services import LEASE, MIRROR_STATUS, PREPARE, LeaseRequest, MirrorStatus, PrepareRequest
@@ -220,10 +222,24 @@ class VolumeKeeper:
             engine_names = await self._nodes.call(node_id, PREPARE, request)
         except VolumeError as error:
             return f"the copy on node {node_id} cannot be used ({error})"
-        finish = FinishFailover(group.id, failover.id, failover.ordered, engine_names, choice.promotion)
+        whole = await self._ask_lossless(state, group, choice) if failover.ordered else ()
+        finish = FinishFailover(group.id, failover.id, failover.ordered, engine_names, choice.promotion, whole)
         if (await self._try(finish)).is_accepted:
             log.warning("volume_failed_over", volumes=group.volumes, node=node_id, lag_s=choice.promotion.lag_s)
         return ""
+
+    async def _ask_lossless(self, state: State, group: VolumeGroup, choice: Choice) -> tuple[str, ...]:
+        """Return the databases that lose nothing. With an order, a mirror takes over also if it lacks their WAL."""
+        node_id = choice.promotion.node_id
+        confirmed = list_confirmed_databases(state, group, node_id)
+        if not confirmed or state.feature_level < OBSERVED_DATABASES:
+            return ()
+        try:
+            whole = await self._nodes.call(node_id, WHOLE, None)
+        except VolumeError as error:
+            log.info("copy_not_asked", volumes=group.volumes, node=node_id, reason=str(error))
+            return ()
+        return tuple(name for name in confirmed if name in whole)
 
 
 def _select_writers(state: State) -> dict[str, object]:

@@ -17,6 +17,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
+from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
@@ -263,6 +264,68 @@ def test_without_a_confirmed_stream_only_a_person_promotes(site, node_id):
     site.accepted(c.PromoteCopy("data"))
     site.accepted(site.make_failover("n2"))
     assert find_present_data(site.state, site.row) is None
+
+
+@pytest.mark.parametrize(
+    ("is_ordered", "to", "claimed", "lossless"),
+    [(False, "n2", (), ("db",)), (True, "n2", ("db",), ("db",)), (True, "n2", (), ()), (True, "n3", ("db",), ())],
+)
+def test_a_failover_is_lossless_only_if_the_confirming_mirror_has_the_wal(site, is_ordered, to, claimed, lossless):
+    site.confirm()
+    site.lose_writer()
+    if is_ordered:
+        site.accepted(c.PromoteCopy("data"))
+    site.accepted(replace(site.make_failover(to), whole_databases=claimed))
+    assert site.group.lossless_databases == lossless
+
+
+def test_a_confirmation_ends_before_another_replica_starts(site):
+    site.confirm()
+    [former] = site.tasks("db")
+    site.report(running(restart_count=1), former.id)
+    assert site.confirmer == "n2"
+    site.accepted(c.ScaleApp("db", 0))
+    site.report(TaskStatus(state=TaskState.STOPPED, restart_count=1), former.id)
+    assert site.confirmer == "n2"
+    site.accepted(c.ScaleApp("db", 1))
+    [task] = [each for each in site.tasks("db") if each.wanted]
+    site.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+    assert not site.confirmer
+    site.accepted(c.OpenWalStream("db", "n1", "n2"))
+    site.report(running(), task.id)
+    assert "another replica" in site.refused(c.ConfirmWalStream("db", site.row.stream.id))
+    site.confirm()
+    assert site.confirmer == "n2"
+
+
+def test_a_stream_can_outlast_its_confirmation_until_the_writer_is_lost(site):
+    site.confirm()
+    stream = site.row.stream
+    site.accepted(c.UnconfirmWalStream("db", "n1"))
+    assert site.row.stream == replace(stream, is_confirmed=False)
+    site.accepted(c.ConfirmWalStream("db", stream.id))
+    site.lose_writer()
+    assert "counts as lost" in site.refused(c.UnconfirmWalStream("db", "n1"))
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        ["postgres", "-c", "wal_level=minimal", "-c", "max_wal_senders=0"],
+        ["--wal-level=MINIMAL"],
+        ["-cmax_replication_slots=0"],
+        ["sh", "-c", "exec postgres -c 'wal_level=minimal'"],
+    ],
+)
+@pytest.mark.parametrize("database", ["postgres", None])
+def test_options_with_which_our_slots_prevent_the_start_are_refused(site, args, database):
+    change = Change(spec=replace(SPEC, args=args, database=database))
+    assert "--database off" in site.refused(c.CreateDeployment("db", change, execute=True))
+
+
+def test_other_options_are_deployed(site):
+    site.deploy(Change(spec=replace(SPEC, args=["-c", "wal_level=minimal", "-c", "wal_level=logical"])))
+    assert site.state.apps["db"].spec.args[-1] == "wal_level=logical"
 
 
 def test_a_confirmation_resolves_the_alert(site):

@@ -22,7 +22,7 @@ from consensus.commands import (
 )
 from consensus.model.copy_record import DumpLoad
 from hivemind.cli.main import cli
-from hivemind.cli.output.replication import list_copy_notes
+from hivemind.cli.output.replication import describe_failover, list_copy_notes
 from hivemind.terminal.remarks import Exit
 from tests.api.copied_volumes import CopyWorld
 from tests.hivemind.cli import test_namespaces
@@ -204,3 +204,11 @@ async def test_a_person_is_asked_before_a_loss_and_a_script_is_not(
     assert (asked.exit_code, "[y/N]" in asked.stderr, is_changed()) == (1, True, False), asked.output
     done = await hivemind(*words)
     assert (done.exit_code, "[y/N]" in done.output, is_changed()) == (0, False, True), done.output
+
+
+def test_a_lossless_failover_gives_the_lag_only_for_other_files() -> None:
+    last = {"former_node_id": "n3", "data_at": "2025-06-15T15:06:39Z", "lag_s": 2.0, "most_lost_s": 11.0}
+    assert describe_failover({**last, "lossless_databases": ["db"]}) == (
+        "database db lost no acknowledged commit; any other files are as of 2025-06-15T15:06:39Z (up to 11s behind)"
+    )
+    assert "up to 2.0s of writes were lost" in describe_failover(last)

@@ -20,7 +20,7 @@ class Psql:
         self._send, self._output = trio.open_memory_channel(math.inf)
 
     @asynccontextmanager
-    async def exec_stream(self, engine_id, command):
+    async def exec_stream(self, engine_id, command, env):
         yield SimpleNamespace(send=self._read, receive=self._output.receive)
 
     async def _read(self, data):

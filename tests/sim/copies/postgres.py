@@ -1,9 +1,11 @@
-"""A machine whose containers are PostgreSQL servers, and whose daemon runs the product's `Confirmation` for them.
+"""A machine whose containers are PostgreSQL servers, and whose daemon runs the product's `Confirmation` for them,
+or its `Fallback` while it cannot log in.
 
 The server, its WAL and `runtime.databases.receivers` are models. As in the product, no daemon is on the way of a
 commit: servers and receivers go on while their daemons are dead or frozen.
 """
 
+from collections.abc import Container
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -19,7 +21,10 @@ from consensus.queries.databases import find_stream
 from consensus.queries.volume_groups import find_group
 from consensus.replica.attempts import try_command
 from runtime.databases.confirmation import Confirmation, ConfirmationDeps, name_standby
+from runtime.databases.fallback import Fallback
+from runtime.databases.postmaster import Sighting
 from runtime.databases.server import Progress, Receiver
+from runtime.databases.services import WHOLE
 from runtime.databases.session import SessionLost
 from runtime.volumes.results import VolumeUnreachable
 from tests.sim.copies.machine import Machine
@@ -66,19 +71,32 @@ class Connection:
         return self.mirror.receivers.get(self.stream) is self
 
 
+@dataclass
+class Settings:
+    """What the user has done to the database. A server reads `unfit_tasks` only when it starts."""
+
+    allows_login: bool = True
+    unfit_tasks: Container[str] = ()
+
+    def sends_wal(self, container):
+        return container.name not in self.unfit_tasks
+
+
 class Server:
-    """One run of a container, as `confirmation.Commits`.
+    """One run of a container, as `confirmation.Commits` and `fallback.ServerProcess`.
 
     Attributes:
         followed: the receiver that sessions wait for. They learn of a new setting late.
         pending: the commits whose clients wait, by their places in the WAL.
+        sends_wal: without WAL senders, a server neither accepts a receiver nor waits for one.
     """
 
     def __init__(self, machine, network, container):
         self.machine, self.container = machine, container
-        self.connection, self.admitted, self.pending = None, "", {}
+        self.connection, self.admitted, self.pending, self.cancelled = None, "", {}, set()
         self._network = network
         self.followed = self.data.standby
+        self.sends_wal = machine.settings.sends_wal(container)
 
     @property
     def data(self):
@@ -99,10 +117,10 @@ class Server:
         if self._network.rng.random() < 0.5:
             self.followed = self.data.standby
         self._stream()
-        confirmed = 0 if self.followed else len(self.data.wal)
+        confirmed = 0 if self.followed and self.sends_wal else len(self.data.wal)
         if self.connection is not None and name_standby(self.connection.stream) == self.followed:
             confirmed = self.connection.flushed
-        return [self.pending.pop(place) for place in [*self.pending] if place < confirmed]
+        return [self.pending.pop(place) for place in [*self.pending] if place < confirmed or place in self.cancelled]
 
     def _stream(self):
         connection, network = self.connection, self._network
@@ -121,6 +139,26 @@ class Server:
         await trio.sleep(self._network.rng.uniform(0, 0.05))
         if not self.is_running:
             raise SessionLost("the server has stopped")
+        if not self.machine.settings.allows_login:
+            raise SessionLost("the password is wrong")
+
+    @property
+    def _waiters(self):
+        return frozenset(map(str, self.pending))
+
+    async def inspect(self):
+        await self.machine.wait_awake()
+        return Sighting(names_receiver=bool(self.data.standby), waiters=self._waiters) if self.is_running else None
+
+    async def release(self):
+        await self.machine.wait_awake()
+        if not self.is_running:
+            raise ProcessLookupError("the server has stopped")
+        self._store(standby="")
+
+    async def acknowledge(self, waiters):
+        await self._ask()
+        self.cancelled.update(map(int, waiters))
 
     async def observe(self, standby):
         await self._ask()
@@ -132,8 +170,15 @@ class Server:
                 flushed=connection.flushed * RECORD_BYTES,
                 replied=str(connection.replies),
             )
+        seen = Progress(
+            position=len(data.wal) * RECORD_BYTES,
+            standby=data.standby,
+            receiver=receiver,
+            waiters=self._waiters,
+            obstacle="" if self.sends_wal else "max_wal_senders is 0",
+        )
         await self.machine.wait_awake()
-        return Progress(position=len(data.wal) * RECORD_BYTES, standby=data.standby, receiver=receiver)
+        return seen
 
     async def require(self, standby):
         await self._ask()
@@ -153,6 +198,11 @@ class Server:
         self.connection, self.admitted = None, ""
 
 
+async def _has_engine():
+    await trio.lowlevel.checkpoint()
+    return True
+
+
 class DatabaseMachine(Machine):
     """Also the receivers of the streams to it.
 
@@ -164,7 +214,7 @@ class DatabaseMachine(Machine):
     def __init__(self, name, network, nursery):
         super().__init__(name, network, nursery)
         self.folders, self.receivers, self._servers = {}, {}, {}
-        self.has_power, self.start_s = True, 0.5
+        self.has_power, self.start_s, self.settings = True, 0.5, Settings()
 
     def power_off(self):
         super().power_off()
@@ -185,6 +235,7 @@ class DatabaseMachine(Machine):
 
     async def _run_agent(self, member):
         member.serve(_RECEIVE, lambda request: self._start_receiver(member, *request))
+        member.serve(WHOLE, lambda _: self._list_whole(member))
         member.serve(_TRIM, lambda request: self._trim(*request))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(super()._run_agent, member)
@@ -218,7 +269,11 @@ class DatabaseMachine(Machine):
         try:
             await Confirmation("db", server, deps).run()
         except* SessionLost:
-            assert not server.is_running
+            pass
+        fallback = Fallback("db", server, deps, _has_engine)
+        while server.is_running and not self.settings.allows_login:
+            await fallback.step("failed", "the password is wrong")
+            await trio.sleep(1.0)
 
     def _find_link(self, group_id, epoch, node_id):
         links = (link for key, link in self._links if key == group_id and link.epoch == epoch)
@@ -262,6 +317,10 @@ class DatabaseMachine(Machine):
             raise VolumeUnreachable("it cannot log in")
         self.folders.setdefault(stream_id, Folder(stream.epoch, len(server.data.wal)))
         server.connection = self.receivers[stream_id] = Connection(stream_id, self)
+
+    async def _list_whole(self, member):
+        stream = self._find_own_stream(member)
+        return ["db"] if stream is not None and stream.id in self.folders else []
 
     async def _trim(self, stream_id, position):
         with suppress(KeyError):

@@ -3,6 +3,7 @@
 - Neither a move, nor a failover that no person has ordered, loses an acknowledged commit.
 - Only the server with the volume's present data acknowledges commits.
 - With `wait`, each acknowledged commit is on a second machine.
+- With `continue`, commits go on while the daemon cannot log in.
 - When all faults have ended, commits go on, and a copy confirms them.
 """
 
@@ -15,14 +16,23 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply import volume_writer
+from consensus.apply import draft, volume_writer
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.databases import find_confirmer
 from consensus.queries.volume_groups import find_policy
 from hivemind.orchestrator.volumes import failover
+from runtime.databases import confirmation, fallback
 from runtime.databases.confirmation import Confirmation
-from tests.sim.copies.postgres import DatabaseMachine
+from tests.sim.copies.postgres import DatabaseMachine, Settings
 from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, simulate
+
+
+class _AllBut:
+    def __init__(self, names):
+        self._names = names
+
+    def __contains__(self, name):
+        return name not in self._names
 
 
 class DatabaseWorld(World):
@@ -33,6 +43,9 @@ class DatabaseWorld(World):
         self.acknowledged = set()
         self._has_begun = False
         super().__init__(seed, nursery)
+        self.settings = Settings()
+        for machine in self.machines.values():
+            machine.settings = self.settings
 
     def _make_spec(self):
         return replace(super()._make_spec(), database="postgres", without_copy=self.without_copy)
@@ -79,6 +92,43 @@ class DatabaseWorld(World):
             faults.start_soon(self._strike, rng.choice(["power", *LOSSES]), writer, rng.choice([5, 45, 45]), 0)
         await self._wait_until_well()
 
+    async def run_lost_login(self):
+        """The daemon is locked out. The server restarts or its receiver is lost, and then the writer may be, too."""
+        rng, mirror, writer = self.rng, self.confirmer, self.group.writer
+        self.settings.allows_login = False
+        await trio.sleep(rng.choice([0, 3]))
+        async with trio.open_nursery() as faults:
+            if rng.random() < 0.5:
+                self.network.commit(c.RemoveTasks(sorted(self.state.tasks)))
+            else:
+                faults.start_soon(self._strike, "power", mirror, rng.choice([1, 12]), 0)
+            if rng.random() < 0.3:
+                await trio.sleep(30)
+                assert not self.confirmer
+                assert self.without_copy == "wait" or trio.current_time() - self.answered_s < 2, "commits are blocked"
+                self.seen["without a login"] += 1
+            else:
+                self.network.is_calm = False
+                faults.start_soon(self._strike, rng.choice(LOSSES), writer, rng.choice([5, 45, 45]), 0)
+        self.settings.allows_login = True
+        await self._wait_until_well()
+
+    async def run_unfit_replica(self):
+        """The next replica has no WAL senders, and its machine dies just after it has begun to commit."""
+        writer = self.machines[self.group.writer]
+        self.network.commit(c.RemoveTasks(sorted(self.state.tasks)))
+        former = {each.name for each in writer.containers.values()}
+        self.settings.unfit_tasks = _AllBut(former)
+        with trio.fail_after(60):
+            while all(each.sends_wal for each in writer.list_servers()):  # noqa: ASYNC110
+                await trio.sleep(0.05)
+        writer.set_frozen(True)
+        await trio.sleep(1)
+        self.settings.unfit_tasks = ()
+        writer.set_frozen(False)
+        await self._strike("power", writer.name, 45, 0)
+        await self._wait_until_well()
+
     async def run_new_links(self):
         """A move begins and is cancelled, which replaces the links, while a round is to confirm a stream."""
         self.network.commit(c.OpenWalStream("db", self.group.writer, self.confirmer))
@@ -118,7 +168,8 @@ class DatabaseWorld(World):
             return
         live = {self._find_data(self.state, name)[1] for name in VOLUMES}
         assert container.writes == live, f"a former writer answers on {machine.name}"
-        assert server.followed or self.without_copy == "continue" or not self._has_begun, "a commit has not waited"
+        may_go_alone = self.without_copy == "continue" or not self._has_begun or not server.sends_wal
+        assert server.followed or may_go_alone, "a commit has not waited"
         self.acknowledged.update(commits)
         self.answered_s, self.answered_by = trio.current_time(), machine.name
         self.seen["confirmed commits" if server.followed else "commits alone"] += len(commits)
@@ -130,6 +181,10 @@ class DatabaseWorld(World):
         lost = self.acknowledged - set(machine.disk[name].wal if machine.disk[name] else ())
         is_ordered = isinstance(command, c.FinishFailover) and command.ordered
         assert is_ordered or not lost, f"{type(command).__name__} has lost acknowledged commits"
+        if isinstance(command, c.FinishFailover):
+            is_lossless = self.group.lossless_databases == ("db",)
+            assert not (is_lossless and lost), "a failover that has lost commits is reported as lossless"
+            assert is_lossless or is_ordered, "a lossless failover is reported as having lost commits"
         self.acknowledged -= lost
         if is_ordered and before.volume_groups[command.group].fence != "armed":
             self.excused.add(self._find_data(before, "data")[1])
@@ -146,6 +201,16 @@ def test_no_acknowledged_commit_is_lost(monkeypatch, history):
     seen = run_seeds(range(6), monkeypatch, history)
     assert seen["failover, ordered: False"]
     assert seen["confirmed commits"] > seen["commits alone"] > 0
+
+
+@pytest.mark.slow
+def test_a_locked_out_daemon_neither_loses_nor_blocks_commits(monkeypatch):
+    assert run_seeds(range(8), monkeypatch, DatabaseWorld.run_lost_login)["without a login"]
+
+
+@pytest.mark.slow
+def test_a_new_replica_does_not_inherit_the_confirmation(monkeypatch):
+    assert not run_seeds(range(2), monkeypatch, DatabaseWorld.run_unfit_replica)["failover, ordered: False"]
 
 
 @pytest.mark.slow
@@ -168,7 +233,7 @@ def test_a_stream_is_confirmed_in_the_end(monkeypatch, history):
 
 @pytest.mark.soak
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize("history", [DatabaseWorld.run, DatabaseWorld.run_both_losses])
+@pytest.mark.parametrize("history", [DatabaseWorld.run, DatabaseWorld.run_both_losses, DatabaseWorld.run_lost_login])
 def test_thousands_of_histories(monkeypatch, history):
     first, runs = int(os.environ.get("HIVEMIND_COPIES_SEED", "0")), int(os.environ.get("HIVEMIND_COPIES_RUNS", "2000"))
     seen = run_seeds(range(first, first + runs), monkeypatch, history)
@@ -177,7 +242,15 @@ def test_thousands_of_histories(monkeypatch, history):
 
 
 def go_alone_before_the_record(monkeypatch):
-    monkeypatch.setattr(Confirmation, "_needs_no_record", lambda self: True)
+    monkeypatch.setattr(confirmation, "needs_no_record", lambda *_: True)
+
+
+def release_before_the_record(monkeypatch):
+    monkeypatch.setattr(fallback, "needs_no_record", lambda *_: True)
+
+
+def trust_a_new_replica(monkeypatch):
+    monkeypatch.setattr(draft, "is_unobserved", lambda *_: False)
 
 
 def confirm_without_a_round(monkeypatch):
@@ -197,6 +270,8 @@ def promote_any_mirror(monkeypatch):
     ("spoil", "history"),
     [
         (go_alone_before_the_record, DatabaseWorld.run_loss_of_writer),
+        (release_before_the_record, DatabaseWorld.run_lost_login),
+        (trust_a_new_replica, DatabaseWorld.run_unfit_replica),
         (confirm_without_a_round, DatabaseWorld.run_both_losses),
         (promote_any_mirror, DatabaseWorld.run_both_losses),
     ],

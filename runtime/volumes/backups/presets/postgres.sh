@@ -154,6 +154,8 @@ restore() {
 
 # Becomes the session of the node's daemon with an app that is a `database`, as soon as the server takes clients.
 session() {
+  # With these, the session could reach another server.
+  unset PGHOSTADDR PGSERVICE
   tries=300
   # Asking the server instead would fill its log during a long recovery.
   while [ -n "${PGDATA:-}" ] && ! sed -n 8p "$PGDATA/postmaster.pid" 2>/dev/null | grep -q '^ready\|^standby'; do
@@ -161,12 +163,15 @@ session() {
     sleep 0.2
   done
   connect
+  is_superuser=$(ask -c 'SHOW is_superuser')
+  [ "$is_superuser" = on ] || fail "the role $PGUSER is not a superuser"
   # A session in template1 would keep others from creating databases.
   database=$(ask -c "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datname !~ '$OWN'
     ORDER BY datname <> 'postgres', oid LIMIT 1")
   [ -n "$database" ] || fail 'the server has no database'
   export PGDATABASE="$database" PGAPPNAME=hivemind PGCLIENTENCODING=UTF8
   export PGOPTIONS="$PGOPTIONS -c search_path=pg_catalog -c standard_conforming_strings=on -c idle_session_timeout=0
-    -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic"
+    -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic -c log_min_messages=fatal
+    -c lock_timeout=0 -c exit_on_error=off"
   exec psql -X -w -q -A -t
 }

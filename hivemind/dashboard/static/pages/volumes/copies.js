@@ -49,6 +49,7 @@ export function Copies({ volume }) {
   const { replication } = volume;
   if (!replication) return null;
   const { move, failed_move: failed, pending_failover: pending, last_failover: last } = replication;
+  const lossless = last?.lossless_databases?.join(", ");
   return html`<${Panel} title="Copies">
     ${pending && html`<p class=${pending.problem ? "problem" : "warning"} role="status">${prose(pending.problem ? `No copy takes over: ${pending.problem}.` : "A copy is about to take over.")}</p>`}
     ${!move && failed && html`<p class="warning">${prose(`The volume did not move to ${goalOf(failed)}: ${failed.problem}.`)}</p>`}
@@ -57,8 +58,8 @@ export function Copies({ volume }) {
       ["Failover", !pending && (replication.auto_failover ? `automatic, if the lag is below ${exactDuration(replication.max_loss)}` : prose(`not automatic: ${replication.manual_because}`))],
       ["Copied with", replication.copied_with.join(", ")],
       ["Move", move && html`to ${goalOf(move)} (${move.stage}), started <${Ago} at=${move.since} />`],
-      ["Last failover", last && html`<${Ago} at=${last.at} />, from ${last.former_node_id} to ${last.node_id}, with the data up to ${exactly(last.data_at)}`],
-      ["Lost in that failover", last && `up to ${formatLag(last.lag_s)} of writes${last.most_lost_s > last.lag_s ? `, or ${formatLag(last.most_lost_s)} if ${last.former_node_id} was only cut off` : ""}`],
+      ["Last failover", last && html`<${Ago} at=${last.at} />, from ${last.former_node_id} to ${last.node_id}, with ${lossless ? "other files than the database's" : "the data"} up to ${exactly(last.data_at)}`],
+      ["Lost in that failover", last && `${lossless ? `no acknowledged commit of ${lossless}; in other files, ` : ""}up to ${formatLag(last.lag_s)} of writes${last.most_lost_s > last.lag_s ? `, or ${formatLag(last.most_lost_s)} if ${last.former_node_id} was only cut off` : ""}`],
     ]} />
     <${Table} plain label="copies" rows=${replication.copies} columns=${COLUMNS} id=${(/** @type {any} */ copy) => copy.node_id} empty=${html`<p class="nothing">Copies are made when the volume has data.</p>`} />
   <//>`;

@@ -126,6 +126,8 @@ type LastFailover struct {
 	LagS float64 `json:"lag_s"`
 	// MostLostS: the same if that machine was only cut off, and went on serving.
 	MostLostS float64 `json:"most_lost_s"`
+	// LosslessDatabases: the databases that lost no acknowledged commit. The figures apply only to other files.
+	LosslessDatabases []string `json:"lossless_databases"`
 }
 
 // Recovery is the backup that loses the least, if the volume's node is lost.

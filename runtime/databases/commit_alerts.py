@@ -1,0 +1,78 @@
+"""The alerts about the commits of one running server: that they are blocked, unconfirmed, or soon may be."""
+
+from __future__ import annotations
+
+import trio
+
+from consensus import clock
+from consensus.commands import ResolveAlert
+from consensus.log.features import OBSERVED_DATABASES
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.namespace import short
+from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.databases import find_confirmer
+from consensus.queries.volume_groups import count_copies
+from consensus.replica.attempts import try_command
+from runtime.databases.confirmation import RecordDeps, must_wait
+from runtime.databases.services import ServerStatus
+
+BLOCKED_S = 8.0
+"""How long a commit may wait before the alert. Giving up a lost receiver takes less."""
+UNCONFIRMED_S = 15.0
+"""How long commits may be unconfirmed before the alert. A move or a restart takes less."""
+STARTING_S = 120.0
+"""The same for a server that is not seen to accept clients, or that makes its first database."""
+_HELP = "(`hivemind help postgres-settings`)"
+
+
+class CommitAlerts:
+    def __init__(self, app: str, deps: RecordDeps) -> None:
+        self._app = app
+        self._deps = deps
+        self._confirmed_s = trio.current_time()
+
+    async def match_commits(self, status: ServerStatus, *, is_serving: bool, blocked_s: float) -> None:
+        """Raise or resolve `commits-unconfirmed`. `blocked_s`: for how long the oldest waiting commit has waited."""
+        state, kind = self._deps.get_state(), AlertKind.COMMITS_UNCONFIRMED
+        if (database := state.databases.get(self._app)) is None:
+            return
+        has_copies = database.data is None or count_copies(state, database.data.volume) > 1
+        is_well = not has_copies or (status.commits == "confirmed" and bool(find_confirmer(state, database)))
+        if is_well:
+            self._confirmed_s = trio.current_time()
+        is_late = trio.current_time() - self._confirmed_s > (UNCONFIRMED_S if is_serving else STARTING_S)
+        if blocked_s > BLOCKED_S:
+            cause = status.problem or "its copy does not keep up"
+            message = f"the commits of database {short(self._app)} are blocked, as they wait for a standby: {cause}"
+            await self._match(kind, Severity.CRITICAL, message)
+        elif is_well:
+            await self._match(kind, Severity.WARNING, "")
+        elif is_late or (is_serving and kind.id_of(self._app) in state.alerts):
+            await self._raise_unconfirmed(status)
+
+    async def _raise_unconfirmed(self, status: ServerStatus) -> None:
+        severity, effect = Severity.WARNING, "If its node is lost, there is no automatic failover"
+        if status.commits == "waiting":
+            severity, effect = Severity.CRITICAL, "They wait until one does"
+        elif status.commits == "alone" and must_wait(self._deps.get_state(), self._app):
+            severity, effect = Severity.CRITICAL, "They go on despite `without_copy: wait`, with no automatic failover"
+        cause = status.problem or "its copy is not complete yet"
+        message = f"no copy confirms the commits of database {short(self._app)}: {cause}. {effect}"
+        await self._match(AlertKind.COMMITS_UNCONFIRMED, severity, message)
+
+    async def match_risk(self, risk: str) -> None:
+        """Raise `database-at-risk`, or resolve it if `risk` is empty."""
+        # Older nodes would keep the alert when its app is deleted.
+        if self._deps.get_state().feature_level < OBSERVED_DATABASES:
+            return
+        await self._match(AlertKind.DATABASE_AT_RISK, Severity.WARNING, risk and f"database {short(self._app)}: {risk}")
+
+    async def _match(self, kind: AlertKind, severity: Severity, message: str) -> None:
+        deps = self._deps
+        problem = Problem(severity, f"app/{self._app}", f"{message} {_HELP}") if message else None
+        raised = deps.get_state().alerts.get(kind.id_of(self._app))
+        if problem and raised and raised.severity is Severity.CRITICAL and severity is not Severity.CRITICAL:
+            # Whoever was paged for blocked commits must hear that they go on.
+            await try_command(deps.proposer, ResolveAlert(raised.id))
+        for command in list(match_alert(deps.get_state(), kind, self._app, problem, clock.now_s())):
+            await try_command(deps.proposer, command)

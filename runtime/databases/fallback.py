@@ -1,0 +1,119 @@
+"""Withdraws the protection of a server that accepts clients while `Confirmation` cannot run for it.
+
+Nothing then checks its settings, or reconnects its receiver. The order is that of `confirmation`: first the cluster
+forgets the confirmation, and only then do commits stop waiting. Neither step needs a login.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from typing import Literal, Protocol
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.commands import OpenWalStream, UnconfirmWalStream
+from consensus.log.features import OBSERVED_DATABASES
+from consensus.replica.attempts import try_command
+from runtime.databases.confirmation import STALL_S, RecordDeps, must_wait, needs_no_record
+from runtime.databases.postmaster import Sighting
+from runtime.databases.services import ServerStatus
+from runtime.databases.waiters import Waiters
+
+log = structlog.get_logger()
+
+LOGIN_S = 20.0
+"""How long a login may take while no commit is blocked, as after a restart of the daemon on a busy machine."""
+
+Cause = Literal["connecting", "failed", "unfit"]
+"""Why no `Confirmation` runs: a login is under way, the last attempt has failed, or the server cannot be protected."""
+
+
+class ServerProcess(Protocol):
+    """The methods of `Postmaster` that this module needs."""
+
+    async def inspect(self) -> Sighting | None: ...
+    async def release(self) -> None: ...
+
+
+class Fallback:
+    """Lasts from the end of one `Confirmation` to the start of the next, and must not act at the same time as either.
+
+    Attributes:
+        status: None until the protection is to be withdrawn.
+    """
+
+    def __init__(
+        self, app: str, process: ServerProcess, deps: RecordDeps, has_engine: Callable[[], Awaitable[bool]]
+    ) -> None:
+        self.status: ServerStatus | None = None
+        self.waiters = Waiters()
+        self._app = app
+        self._process = process
+        self._deps = deps
+        self._has_engine = has_engine
+        self._serving_s = math.inf
+        self._is_ended = False
+        self._is_released = False
+
+    async def step(self, cause: Cause, problem: str) -> None:
+        """Look at the server, and withdraw its protection if that is due. To be called about once a second."""
+        seen = await self._process.inspect()
+        self.waiters.note(frozenset() if seen is None else seen.waiters)
+        if seen is None:
+            # A server that is down acknowledges nothing. So a machine that shuts down keeps its successor.
+            self.status, self._serving_s = None, math.inf
+            return
+        self._serving_s = min(self._serving_s, trio.current_time())
+        if self.status is None and not await self._is_due(cause):
+            return
+        waits = cause != "unfit" and must_wait(self._deps.get_state(), self._app)
+        failure = await (self._unconfirm() if waits else self._release(seen))
+        self.status = ServerStatus(commits="alone", problem=f"{problem}; {failure}" if failure else problem)
+        if seen.names_receiver and (waits or failure):
+            self.status = replace(self.status, commits="waiting" if self.waiters.longest_s > STALL_S else "unknown")
+
+    async def _is_due(self, cause: Cause) -> bool:
+        if cause == "unfit" or self.waiters.longest_s >= STALL_S:
+            return True
+        if cause == "connecting" and trio.current_time() - self._serving_s < LOGIN_S:
+            return False
+        # A node that has lost its engine is failed over, which needs the confirmation.
+        return await self._has_engine()
+
+    async def _unconfirm(self) -> str:
+        """End the record, but not the stream: its receiver lets commits go on for as long as it lasts."""
+        state = self._deps.get_state()
+        stream = state.databases[self._app].stream if self._app in state.databases else None
+        if stream is None or not stream.is_confirmed:
+            return ""
+        if state.feature_level < OBSERVED_DATABASES:
+            return await self._end_stream()
+        attempt = await try_command(self._deps.proposer, UnconfirmWalStream(self._app, self._deps.node_id))
+        return attempt.problem and f"the cluster cannot record that: {attempt.problem}"
+
+    async def _end_stream(self) -> str:
+        attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id))
+        if attempt.is_accepted or needs_no_record(self._deps, self._app, attempt):
+            self._is_ended = attempt.is_answered
+            return ""
+        return f"the cluster cannot record that: {attempt.problem}"
+
+    async def _release(self, seen: Sighting) -> str:
+        """Return why commits may still wait; "" if they do not."""
+        database = self._deps.get_state().databases.get(self._app)
+        # An earlier ConfirmWalStream may still be on its way, so the state alone does not allow commits to go on.
+        has_record = not self._is_ended or (database is not None and database.stream is not None)
+        if has_record and (failure := await self._end_stream()):
+            return failure
+        # An earlier daemon may have changed the file, and ended before its signal.
+        if seen.names_receiver or not self._is_released:
+            try:
+                await self._process.release()
+            except OSError as error:
+                return f"its setting synchronous_standby_names cannot be cleared: {error}"
+            log.warning("database_protection_withdrawn", app=self._app)
+            self._is_released = True
+        return ""

@@ -1,0 +1,164 @@
+"""The settings that synchronous replication and the archive depend on. Pure. The manual has them as a table.
+
+A setting counts as soon as it is in a file. A reload or a restart applies it without notice, and the server would
+acknowledge commits with it before the daemon has looked again.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable, Iterator, Mapping
+
+from msgspec import Struct
+
+from consensus.model.server_options import forbids_slots, is_off, is_zero, read_options
+from runtime.databases.settings import PREFIX
+
+STANDBYS = "synchronous_standby_names"
+_COMMAND_LINE, _RUNNING = "on the command line", "in the running server"
+_WAITING_LEVELS = ("on", "true", "yes", "1", "remote_write")
+"""The values of `synchronous_commit` that wait for the receiver. It replays nothing, so `remote_apply` never ends."""
+_TARGETS = tuple(f"recovery_target{ending}" for ending in ("", "_lsn", "_name", "_time", "_xid"))
+
+
+class Setting(Struct, frozen=True, kw_only=True):
+    """A row of `pg_settings`: the value that a session starts with, and its source."""
+
+    value: str
+    source: str
+
+
+class FileEntry(Struct, frozen=True, kw_only=True):
+    """A row of `pg_file_settings`."""
+
+    name: str
+    value: str
+    file: str
+
+
+class Override(Struct, frozen=True, kw_only=True):
+    """A `synchronous_commit` of a role, a database, or both. The id 0 and the name "" stand for all."""
+
+    role_id: int
+    role: str
+    database_id: int
+    database: str
+    value: str
+
+    @property
+    def is_safe(self) -> bool:
+        return waits_for_receiver(self.value)
+
+    def describe(self) -> str:
+        role = f"role {self.role}" if self.role else "all roles"
+        return f"{self.value} for {role}" + (f" in database {self.database}" if self.database else "")
+
+
+class Configuration(Struct, frozen=True, kw_only=True):
+    """What a server says about the settings in `NAMES`.
+
+    Attributes:
+        entries: in the order in which the server reads them, so that the last one counts.
+        command_line: the file `postmaster.opts`.
+        reload_error: why the server ignores all its files at a reload.
+    """
+
+    running: dict[str, Setting]
+    entries: list[FileEntry] = []
+    command_line: str = ""
+    overrides: list[Override] = []
+    tablespace: str = ""
+    has_standby_signal: bool = False
+    reload_error: str = ""
+
+    def list_values(self, name: str) -> Iterator[tuple[str, str]]:
+        """Yield the server's value of a setting after a restart and its present one, each with where it is set."""
+        running = self.running.get(name)
+        entries = [each for each in self.entries if each.name == name and not each.value.startswith(PREFIX)]
+        if running is not None and running.source == "command line":
+            yield running.value, _COMMAND_LINE
+            return
+        # A setting of the daemon's own role or database hides that of the server.
+        is_hidden = running is not None and running.source not in ("default", "configuration file")
+        if is_hidden and (option := read_options([self.command_line]).get(name)) is not None:
+            yield option, _COMMAND_LINE
+            return
+        if entries:
+            yield entries[-1].value, f"in {entries[-1].file}"
+        if running is not None and not is_hidden:
+            yield running.value, _RUNNING
+
+
+def waits_for_receiver(level: str) -> bool:
+    return level.lower() in _WAITING_LEVELS
+
+
+def _is_unreachable(addresses: str) -> bool:
+    def is_local(address: str) -> bool:
+        try:
+            return ipaddress.ip_address(address).is_loopback
+        except ValueError:
+            return address in ("", "localhost")
+
+    return all(is_local(address.strip(' "').lower()) for address in addresses.split(","))
+
+
+def _is_delay(value: str) -> bool:
+    return not is_zero(value.strip().rstrip("abcdefghijklmnopqrstuvwxyz"))
+
+
+_RULES: Mapping[str, tuple[Callable[[str], bool], str]] = {
+    "max_wal_senders": (is_zero, "must be above 0"),
+    "synchronous_commit": (lambda value: not waits_for_receiver(value), "must be on"),
+    "fsync": (is_off, "must be on"),
+    "full_page_writes": (is_off, "must be on"),
+    "listen_addresses": (_is_unreachable, "must include the container's address"),
+    STANDBYS: (lambda value: bool(value) and not value.startswith(PREFIX), "must be left to Hivemind"),
+}
+"""By setting: whether a value rules out a synchronous standby, and what is needed instead."""
+_RECOVERY_RULES: Mapping[str, Callable[[str], bool]] = {
+    **dict.fromkeys(_TARGETS, bool),
+    "recovery_target_timeline": lambda value: value not in ("latest", "current"),
+    "recovery_min_apply_delay": _is_delay,
+}
+"""A running server ignores these settings. They act when a copy takes over, which is an archive recovery."""
+_SLOT_SETTINGS = ("wal_level", "max_replication_slots")
+NAMES = (*_RULES, *_RECOVERY_RULES, *_SLOT_SETTINGS, "restore_command")
+
+
+def explain_no_slots(found: Configuration) -> str:
+    """Return why the server must have no replication slots, which the archive needs too; "" if it may."""
+    for name in _SLOT_SETTINGS:
+        for value, place in found.list_values(name):
+            if forbids_slots(name, value):
+                return f"{name} is '{value}' {place}, which allows no replication slots"
+    return ""
+
+
+def explain_incomplete(found: Configuration) -> str:
+    """Return why a snapshot of the volume may lack data; "" if it has all."""
+    return found.tablespace and f"it has the tablespace {found.tablespace}, and tablespaces are not supported"
+
+
+def explain_obstacle(found: Configuration) -> str:
+    """Return why no standby can be relied on to have every acknowledged commit; "" if one can."""
+    return explain_no_slots(found) or explain_incomplete(found) or next(_list_obstacles(found), "")
+
+
+def _list_obstacles(found: Configuration) -> Iterator[str]:
+    for name, (is_unsafe, demand) in _RULES.items():
+        for value, place in found.list_values(name):
+            # The command line takes precedence over the file in which the daemon names its receiver.
+            if is_unsafe(value) or (name, place) == (STANDBYS, _COMMAND_LINE):
+                yield f"{name} is '{value}' {place}, and {demand}"
+    for override in found.overrides:
+        if not override.is_safe:
+            yield f"synchronous_commit is {override.describe()}, and must be on"
+    for name, is_unsafe in _RECOVERY_RULES.items():
+        for value, place in found.list_values(name):
+            if is_unsafe(value) and place != _RUNNING:
+                yield f"{name} is '{value}' {place}, which would keep a failover from replaying the last commits"
+    if any(value and place == _COMMAND_LINE for value, place in found.list_values("restore_command")):
+        yield f"restore_command is set {_COMMAND_LINE}, so a failover would replay WAL from elsewhere"
+    if found.has_standby_signal:
+        yield "its data directory has the file standby.signal, so it would be a standby after a failover"
