@@ -107,6 +107,14 @@ PLANTED: list[tuple[str, Any]] = [
             "decrypted": [{"name": "PASSWORD", "value": SECRET}],
         },
     ),
+    (
+        "POST /stacks/once/prepare-run",
+        {
+            "compose": {"services": {"task": {"image": "x", "command": ["import", SECRET]}}},
+            "service": "task",
+            "decrypted": [{"name": "PASSWORD", "value": SECRET}],
+        },
+    ),
     ("POST /manifests", {"objects": [MANIFEST]}),
     ("POST /manifests/delete", {"objects": [{**MANIFEST, "metadata": {"name": "gone"}}]}),
     ("POST /cicd/pipelines", PIPELINE),

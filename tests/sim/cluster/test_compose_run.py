@@ -120,3 +120,12 @@ def test_a_mistake_starts_nothing(stack, words):
     stack.write({"db": server("db"), "web": server("web", depends_on=["db"])})
     run(stack, *words, code=Exit.USAGE)
     assert stack.count_running() == {}
+
+
+def test_a_node_without_the_route_runs_the_deployed_service_with_a_warning(stack, monkeypatch):
+    write_release(stack, "1")
+    stack.deploy()
+    write_release(stack, "2")
+    monkeypatch.setattr("hivemind.deploying.one_off.path_part", lambda name: f"{name}/unknown")
+    done = run(stack, "web", "show")
+    assert (done.stdout, "too old to run the files" in done.stderr) == ("1 settings-1 token-1\n", True)
