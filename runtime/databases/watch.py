@@ -134,7 +134,8 @@ class ServerWatch:
 
     async def _try_to_attend(self) -> bool:
         """Return whether `_attend` has returned. However it ends, the fallback then has the server."""
-        has_returned, is_unfit, problem = False, False, "the server does not answer"
+        has_returned = is_unfit = is_lost = False
+        problem = "the server does not answer"
         try:
             with trio.CancelScope() as self._attempt:
                 await self._attend()
@@ -142,7 +143,7 @@ class ServerWatch:
         except* _Unfit as errors:
             is_unfit, problem = True, describe_first(errors)
         except* SessionLost as errors:
-            problem = f"Hivemind has no session with the server: {describe_first(errors)}"
+            is_lost, problem = True, f"Hivemind has no session with the server: {describe_first(errors)}"
         except* (QueryFailed, VolumeError, _Postponed) as errors:
             problem = describe_first(errors)
         finally:
@@ -150,7 +151,7 @@ class ServerWatch:
         if problem != self._problem and not has_returned:
             log.info("database_not_attended", app=self._app, reason=problem)
         # A session that has ended is no reason to withdraw anything, if the next one follows at once.
-        has_failed = (not had_session or self._attempt.cancelled_caught) and bool(await self._postmaster.inspect())
+        has_failed = not (had_session and (has_returned or is_lost)) and bool(await self._postmaster.inspect())
         self._cause, self._problem = "unfit" if is_unfit else "failed" if has_failed else "connecting", problem
         return has_returned
 
@@ -252,7 +253,7 @@ class ServerWatch:
                 # The statement may wait for a lock that a blocked commit holds.
                 seen = await self._postmaster.inspect()
                 self._fallback.waiters.note(() if seen is None else seen.waiters)
-                if self._fallback.waiters.longest_s > _TICK_S:
+                if self._fallback.waiters.longest_s > STALL_S:
                     self._attempt.cancel()
             elif self._server is not None:
                 self._fallback.waiters.note(())

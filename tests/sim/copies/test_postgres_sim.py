@@ -93,14 +93,14 @@ class DatabaseWorld(World):
         await self._wait_until_well()
 
     async def run_lost_login(self):
-        """The daemon is locked out. The server restarts or its receiver is lost, and then the writer may be, too."""
+        """The daemon is locked out. The server may restart or lose its receiver, and then the writer may be lost."""
         rng, mirror, writer = self.rng, self.confirmer, self.group.writer
         self.settings.allows_login = False
         await trio.sleep(rng.choice([0, 3]))
         async with trio.open_nursery() as faults:
-            if rng.random() < 0.5:
+            if (trouble := rng.choice(["restart", "receiver", "none"])) == "restart":
                 self.network.commit(c.RemoveTasks(sorted(self.state.tasks)))
-            else:
+            elif trouble == "receiver":
                 faults.start_soon(self._strike, "power", mirror, rng.choice([1, 12]), 0)
             if rng.random() < 0.3:
                 await trio.sleep(30)
