@@ -21,7 +21,15 @@ _DATABASE = {
     "version": 17,
     "volume": "data",
     "node_id": "node-1",
-    "upgrade": None,
+    "upgrade": {
+        "id": "0",
+        "image": "postgres:18",
+        "stage": "checked",
+        "message": "It fits",
+        "warnings": [f"Slots are dropped: {MARKUP}"],
+        "started_at": _LAST,
+        "finished_at": _LAST,
+    },
     "protection": "synchronous",
     "confirmed_by": "node-2",
     "without_copy": "continue",
@@ -92,7 +100,11 @@ def test_a_database_is_restored_and_its_upgrade_is_checked(open_page: Any, clust
     expect(dialog).to_be_hidden()
 
     page.get_by_role("button", name="Upgrade").click()
+    expect(dialog).to_contain_text(f"Slots are dropped: {MARKUP}")
+    dialog.get_by_label("Image").fill("postgres:18.1")
+    expect(dialog).to_contain_text("Run the check first")
     dialog.get_by_label("Image").fill("postgres:18")
+    dialog.get_by_label("Only check").check()
     dialog.get_by_role("button", name="Check", exact=True).click()
     expect(page.get_by_text("Check started")).to_be_visible()
     assert orders == [{"to": _LAST, "replace": True, "history": "3f9a1c07"}, {"image": "postgres:18", "check": True}]

@@ -90,6 +90,14 @@ class Project:
         running = (each for each in containers if (each["app"], each["status"]) == (app, "running"))
         return next((f"{each['id']} {each['restart_count']}" for each in running), "")
 
+    def wait_for_upgrade(self) -> dict:
+        def read() -> dict:
+            return self.get("/databases/db")["upgrade"]
+
+        wait_until(lambda: read()["finished_at"], 3 * WAIT_S, lambda: str(read()), poll_s=1)
+        print(read())
+        return read()
+
     def wait_served(self, major: int, rows: int = 40) -> None:
         """Wait until the application is connected to that version, with these rows."""
         query = (
@@ -144,13 +152,22 @@ def test_a_version_that_does_not_start_is_rolled_back_without_a_client(project: 
     fault = '[ $$PG_MAJOR = 18 ] && [ -e /sys/class/net/eth0 ] && echo "FATAL: no luck" && exit 1'
     project.deploy(entrypoint=["sh", "-c", f"{fault}; exec docker-entrypoint.sh postgres"])
     project.run(*UPGRADE, "--detach")
-    read = lambda: project.get("/databases/db")["upgrade"]  # noqa: E731
-    wait_until(lambda: read()["finished_at"], 3 * WAIT_S, lambda: str(read()), poll_s=1)
-    assert read()["stage"] == "failed"
-    assert re.search("did not start.*FATAL: no luck.*Rolled back to version 15", read()["message"]), read()
+    upgrade = project.wait_for_upgrade()
+    assert upgrade["stage"] == "failed"
+    assert re.search("did not start.*FATAL: no luck.*Rolled back to version 15", upgrade["message"]), upgrade
     project.wait_served(15)
     assert project.get("/apps/db")["image"] == name_image(15)
     wait_until(lambda: project.get("/databases/db")["protection"] == "synchronous", WAIT_S, "a standby", poll_s=1)
+
+
+def test_a_version_that_may_have_commits_is_not_rolled_back(project: Project) -> None:
+    check = "[ $$PG_MAJOR = 15 ] && pg_isready -h 127.0.0.1"
+    project.deploy(healthcheck={"test": check, "interval": "1s", "retries": 20})
+    project.run(*UPGRADE, "--detach")
+    upgrade = project.wait_for_upgrade()
+    assert (upgrade["stage"], "hivemind database undo db" in upgrade["warnings"][0]) == ("completed", True)
+    project.run("database", "undo", "db")
+    project.wait_served(15)
 
 
 def test_a_service_that_needs_its_network_is_upgraded_with_a_warning(project: Project) -> None:
