@@ -51,7 +51,13 @@ class Stack:
         return self.platform.run(*arguments, "-n", self.name)
 
     def get(self, path):
-        return self.cluster.get(1, path, namespace=self.name, consistent="true")
+        """The daemons have the default rate limit, which long waits reach."""
+        query = {"namespace": self.name, "consistent": "true"}
+        with self.cluster.client(1, timeout_s=WAIT_S) as client:
+            while (response := client.get(f"/api{path}", params=query)).status_code == 429:
+                time.sleep(float(response.headers["Retry-After"]))
+        assert response.is_success, response.text
+        return response.json()["data"]
 
     def ask(self, statement):
         psql = 'psql -XAt -v ON_ERROR_STOP=1 -U "$POSTGRES_USER" -d "$POSTGRES_DB" -c "$0"'
@@ -68,7 +74,7 @@ class Stack:
                 copies["auto_failover"] and not copies["move"] and any(each["is_present"] for each in ranges["ranges"])
             )
 
-        wait_until(is_protected, 2 * WAIT_S, lambda: f"the protection of {self.get('/databases/db')}", poll_s=3)
+        wait_until(is_protected, 2 * WAIT_S, lambda: f"the protection of {self.get('/databases/db')}", poll_s=5)
 
     def check(self):
         self.wait_protected()
