@@ -145,7 +145,7 @@ class Upgrader:
     async def _watch_start(self, app: str, data: DataFacts, upgrade: MajorUpgrade, start: FirstStart) -> None:
         """Return once the upgrade is completed or rolled back."""
         began_s = trio.current_time()
-        while True:
+        while app in self._fsm.state.apps:
             state, waited_s = self._fsm.state, trio.current_time() - began_s
             tasks = [task for task in state.list_app_tasks(app) if task.wanted and not task.run]
             verdict = first_start.judge_start(
