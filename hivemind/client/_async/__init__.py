@@ -37,6 +37,7 @@ history.py           the usage of CPU, memory and network in the last hours
 secrets.py           secrets
 services.py          services
 stacks.py            stacks; git_stacks.py: their repositories
+stack_deploys.py     the deploys of a stack; stack_runs.py: its one-off containers
 tenants.py           tenants
 volumes.py           volumes
 survival.py          what stops if a machine dies
