@@ -177,8 +177,8 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     assert not faults(page)
 
     tabs.get_by_role("link", name="Compose file").click()
-    expect(page.get_by_role("note")).to_contain_text("This file is not what is running: deploy #2 was rolled back")
-    expect(file).to_have_value(bad)
+    expect(page.get_by_role("note")).to_contain_text("Deploy #2 was rolled back, and the previous file was restored")
+    expect(file).to_have_value(good)
     deploy(good)
     expect(result).to_contain_text("Deploy succeeded")
     expect(page.locator("header.page")).not_to_contain_text("deploy failed")

@@ -158,7 +158,7 @@ def test_a_break_is_shown_with_its_reason_and_the_next_step(browser: Browser, sh
             headline = "Deploy failed" if app == "web" else "Not all services are running"
             expect(result).to_contain_text(headline, timeout=LONGEST_MS)
             expect(result.locator(".outcome")).to_contain_text(reason)
-            expect(result.locator(".next").first).to_contain_text(step)
+            expect(result.locator(".next")).to_contain_text([step])
         else:
             expect(page.locator(".alerts")).to_contain_text(reason, timeout=LONGEST_MS)
             expect(page.locator(".alerts")).to_contain_text(step)

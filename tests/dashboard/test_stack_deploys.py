@@ -65,6 +65,8 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
     assert not faults(page)
 
     open_tab(page, "Compose file")
+    expect(page.get_by_role("note")).to_contain_text("This file is not what is running")
+    expect(page.get_by_label("File", exact=True)).to_have_value(re.compile("front"))
     never_ready = {"test": ["CMD", "false"], "interval": "1s", "start_period": "1h"}
     deploy(page, api=service(3), web=service(1), slow=service(3, healthcheck=never_ready))
     expect(result).to_contain_text("2 of 3 services done")

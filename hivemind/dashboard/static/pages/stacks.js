@@ -15,6 +15,7 @@ import { Empty, Meter, Problem } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { ComposeForm } from "./deploy/compose-form.js";
 import { Contents } from "./stacks/contents.js";
+import { findRolledBackDraft } from "./stacks/drafts.js";
 import { History, PastDeploy } from "./stacks/history.js";
 import { FileNote } from "./stacks/last-deploy.js";
 import { Previews } from "./stacks/previews.js";
@@ -102,7 +103,7 @@ function Tab({ stack, tab, number }) {
     case "logs":
       return html`<${Logs} path=${`/stacks/${part(name)}/logs`} command=${["stack", "logs", name, "--follow"]} />`;
     case "file":
-      return stack.source ? html`<${Deploys} stack=${stack} />` : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} />`;
+      return stack.source ? html`<${Deploys} stack=${stack} />` : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} draft=${findRolledBackDraft(stack)} />`;
     case "history":
       return number ? html`<${PastDeploy} stack=${stack} number=${number} />` : html`<${History} stack=${stack} />`;
     case "previews":

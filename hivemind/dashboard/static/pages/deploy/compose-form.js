@@ -11,6 +11,7 @@ import { Panel } from "../../parts/page.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Changes } from "../app/revisions.js";
 import { planAtomically } from "../stacks/atomic.js";
+import { keepDraft } from "../stacks/drafts.js";
 import { NONE, SHELL, locateError, withChosen } from "./compose-files.js";
 
 const EXAMPLE = `services:
@@ -30,11 +31,11 @@ async function deployed(stack) {
   }
 }
 
-/** @param {{stack: string}} props the stack to change; "": a new one */
-export function ComposeForm({ stack }) {
+/** @param {{stack: string, draft?: import("../stacks/drafts.js").Draft}} props the stack to change ("": a new one), and what to edit instead of its files */
+export function ComposeForm({ stack, draft }) {
   const [name, setName] = useState(stack);
-  const [source, setSource] = useState(/** @type {import("./compose-files.js").ComposeFiles | null} */ (stack ? null : NONE));
-  const [shell, setShell] = useState("");
+  const [source, setSource] = useState(/** @type {import("./compose-files.js").ComposeFiles | null} */ (stack ? (draft?.source ?? null) : NONE));
+  const [shell, setShell] = useState(draft?.shell ?? "");
   const [isNew, setIsNew] = useState(!stack);
   const [prune, setPrune] = useState(true);
   const { plan, make } = usePlan([name, source, shell, prune]);
@@ -44,7 +45,7 @@ export function ComposeForm({ stack }) {
   const path = `/stacks/${part(name.trim())}`;
 
   useEffect(() => {
-    if (!stack) return;
+    if (!stack || draft) return;
     attempt(async () => {
       const found = await deployed(stack);
       setIsNew(!found);
@@ -66,7 +67,12 @@ export function ComposeForm({ stack }) {
       }),
     );
   };
-  const deploy = () => attempt(() => goAfter(put(path, plan.body), to("stacks", name.trim())), { noted: true });
+  const submit = async () => {
+    const answer = await put(path, plan.body);
+    keepDraft(name.trim(), { number: answer.deploy, source, shell });
+    return answer;
+  };
+  const deploy = () => attempt(() => goAfter(submit(), to("stacks", name.trim())), { noted: true });
   const read = async (/** @type {any} */ event) => {
     const chosen = [...event.target.files];
     event.target.value = "";

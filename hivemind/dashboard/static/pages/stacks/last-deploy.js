@@ -14,6 +14,7 @@ import { findFailingReplica, useLastLines } from "../app/last-lines.js";
 import { NextStep, StepAfterRollout } from "../app/next-step.js";
 import { FailedReplicas } from "../app/rollout.js";
 import { CancelDeploy, DeployResult, SHOWN, headlineOf, useDeploy } from "./deploy-result.js";
+import { findRolledBackDraft } from "./drafts.js";
 
 const SETTLED = ["running", "completed", "scaled_down"];
 const ABANDONED = ["failed", "rolling_back", "rolled_back"];
@@ -77,7 +78,9 @@ function RecordedDeploy({ stack }) {
   const { steps } = useSteps(stack);
   if (!deploy) return html`<${Problem} error=${error} />`;
   const isNamed = (/** @type {Step} */ step) => deploy.failures.some((/** @type {any} */ one) => one.name === step.service.name);
-  const brokenSince = deploy.is_final ? steps.filter((step) => step.state === "failing" && !isNamed(step)) : [];
+  // Without a rollback of the whole stack, more rollouts may have failed than the one that ended the deploy.
+  const states = deploy.status === "failed" ? ["failing", "failed"] : ["failing"];
+  const brokenSince = deploy.is_final ? steps.filter((step) => states.includes(step.state) && !isNamed(step)) : [];
   const title = html`Last deploy <span class="faint">#${deploy.number} by ${deploy.author}, <${Ago} at=${deploy.created_at} /></span>`;
   return html`<${Panel} title=${title} kind=${headlineOf(deploy)[1] === "bad" ? "rollout failed" : "rollout"} actions=${html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} />`}>
     <${Problem} error=${error} />
@@ -149,7 +152,8 @@ export function FileNote({ stack }) {
   const names = (/** @type {string[]} */ states) => steps.filter((step) => states.includes(step.state)).map((step) => step.service.name).join(", ");
   const [missed, failing, coming] = [names(["failed", "rolled_back"]), names(["failing"]), names(["deploying"])];
   const details = html`<a href=${to("stacks", stack.name)}>View the deploy</a>`;
-  if (["rolling_back", "rolled_back"].includes(stack.last_deploy?.status)) return html`<p class="problem" role="note">This file is not what is running: deploy #${stack.last_deploy.number} was rolled back. ${details}</p>`;
+  if (findRolledBackDraft(stack)) return html`<p class="problem" role="note">This file is not what is running: deploy #${stack.last_deploy.number} was rolled back. ${details}</p>`;
+  if (stack.last_deploy?.status === "rolled_back") return html`<p class="caution" role="note">Deploy #${stack.last_deploy.number} was rolled back, and the previous file was restored. ${details}</p>`;
   if (missed) return html`<p class="problem" role="note">This file is not what is running: the update of ${missed} did not complete. ${details}</p>`;
   if (failing) return html`<p class="caution" role="note">This file is deployed, but not all services are running: ${failing}. ${details}</p>`;
   return coming && html`<p class="caution" role="note">This file is still being deployed: ${coming}. ${details}</p>`;
