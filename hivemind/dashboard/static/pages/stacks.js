@@ -70,10 +70,10 @@ function Stack({ name, tab, number }) {
   const statuses = stack.services.map((/** @type {any} */ service) => service.status);
   const isStopped = stack.status === "scaled_down";
   const actions = html`
-    ${(statuses.includes("scaled_down") || statuses.includes("failed")) &&
+    ${(isStopped || stack.status === "partly_stopped" || statuses.includes("scaled_down") || statuses.includes("failed")) &&
     html`<${Action} needs="POST /apps/{app_name}/start" namespace=${name} label="Start" kind=${isStopped ? "primary" : ""} done=${`Starting ${name}`} run=${() => post(`/stacks/${part(name)}/start`)} />`}
     ${!isStopped &&
-    statuses.length > 0 &&
+    (statuses.length > 0 || stack.jobs?.length > 0) &&
     html`<${Action} needs="POST /apps/{app_name}/stop" namespace=${name} label="Stop" title=${`Stop ${name}?`} command=${["stack", "stop", name]} done=${`Stopping ${name}`}
         about="All its services stop until you start or deploy it again. Settings and volumes are kept." run=${() => post(`/stacks/${part(name)}/stop`)} />
       <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}
