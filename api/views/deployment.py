@@ -271,7 +271,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     if isinstance(strategy, Simple) and deployment.step == 1 and not deployment.promoted:
         return "Stopping the old replicas", None
     if seen.counted < seen.wanted:
-        hindered = describe_hindrance(app, deployment, seen) or _describe_unready(state, app, deployment, seen)
+        hindered = describe_hindrance(state, app, deployment, seen) or _describe_unready(state, app, deployment, seen)
         if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
             # If old replicas stop first, there is no new one yet that could say so.
             hindered = sentence(AwaitsApps(tuple(awaited)))

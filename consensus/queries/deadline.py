@@ -50,9 +50,7 @@ def find_deadline_s(
     stopped_at_s = 0.0 if deployment is None else deployment.stopped_at_s
     moved_at_s = max(since_s, stopped_at_s, *(_find_moved_at_s(task, wall_s) for task in (*tasks, *dependencies)))
     awaited = list_awaited_apps(state, app, revision)
-    # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
-    awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
-    if awaits_rollout or any(_is_migrating(state, each) for each in (app, *awaited)):
+    if awaits_work(state, app, awaited):
         moved_at_s = max(moved_at_s, wall_s)
     elif stops_s := list(_list_longest_stops_s(state, app)):
         # An old replica is told to stop in the wake of the last progress.
@@ -62,6 +60,13 @@ def find_deadline_s(
         return deadline_s
     starting = (*tasks, *(task for each in awaited for task in state.list_app_tasks(each.name)))
     return max([deadline_s, *(_find_start_limit_s(state, task, wall_s) for task in starting)])
+
+
+def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
+    """Return whether a migration, or the rollout of one of the `awaited` apps, suspends the app's deadline."""
+    # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
+    awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
+    return awaits_rollout or any(_is_migrating(state, each) for each in (app, *awaited))
 
 
 def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:

@@ -9,9 +9,8 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, Share, shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
-from consensus.model.wait import AwaitsApps
-from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, trust_time_s
-from consensus.queries.endings import has_ended, must_complete
+from consensus.queries.deadline import CLOCK_SKEW_S, awaits_work, find_deadline_s, trust_time_s
+from consensus.queries.endings import has_ended, list_awaited_apps, must_complete
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
@@ -166,13 +165,12 @@ def describe_failures(state: State, app: App, deployment: Deployment) -> str:
     return "; ".join(sorted(messages)[:3])
 
 
-def describe_hindrance(app: App, deployment: Deployment, seen: Progress) -> str:
+def describe_hindrance(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
     """Return why a new replica of the current step has no node, and what follows from that; "" if all have one."""
     unplaced = seen.unplaced
     if unplaced is None:
         return ""
-    if isinstance(unplaced.wait, AwaitsApps):
-        # The deadline moves for as long as those apps work.
+    if awaits_work(state, app, list_awaited_apps(state, app, unplaced.revision)):
         return unplaced.placement_message
     strategy, replicas = deployment.strategy, max(1, app.spec.replicas)
     keeper = ""
