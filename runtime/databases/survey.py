@@ -57,7 +57,8 @@ class Survey:
             command = (
                 f"hivemind volume backup-schedule update {in_command(name, self.namespace)} --passphrase-file FILE"
             )
-            problems[name] = f"its target has an archive {cause} ({times}): set the right passphrase with `{command}`"
+            remedy = f"to restore these times, set the passphrase that they were written with: `{command}`"
+            problems[name] = f"its target has an archive {cause} ({times}); {remedy}"
         return problems
 
 
