@@ -122,6 +122,9 @@ def _translate_verb(
             return Meaning([*_SAME[verb].split(), *given])
         case _ if verb in _OF_SERVICES:
             return Meaning([*_OF_SERVICES[verb].split(), *of_stack, *given])
+        case "kill" | "start" | "stop" if not (services or flags):
+            # The stack's commands also suspend and resume the services that have a schedule.
+            return Meaning(["stack", _OF_ALL_OR_SOME[verb], stack], may_lack=verb != "start")
         case _ if verb in _OF_ALL_OR_SOME:
             return Meaning([_OF_ALL_OR_SOME[verb], *of_stack, *(services or ["--all"]), *flags])
     answer = _ANSWERS.get(verb)
