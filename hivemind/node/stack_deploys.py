@@ -13,7 +13,6 @@ from pathlib import Path
 
 import structlog
 import trio
-from consensus.queries.stack_deploys import list_deploys
 
 from api.auth import run_tokens
 from api.auth.run_identity import advise_adoption, identify_run
@@ -30,13 +29,16 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.model.pipeline_stack import StackFormat
+from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries import owners
 from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_deploys import find_open_deploy, list_deploys
 from consensus.replica.state_machine import StateMachine
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.from_checkout.start import COMMAND
+from hivemind.orchestrator.stack_deploys import abandon
 from runtime.backoff import Backoff
 from runtime.pipelines.deploy_request import TRY_AGAIN, DeployRequest
 from runtime.pipelines.progress import Progress
@@ -148,12 +150,22 @@ class StackDeploys:
             log.info("pipeline_run_ended_elsewhere", run=run.id, reason=str(refusal))
 
     async def _wait_for_rollouts(self, run: PipelineRun, progress: Progress) -> None:
-        """Wait for the rollouts that would make the cluster refuse a deploy, such as a user's `app update`."""
+        """Wait for the rollouts that would make the cluster refuse a deploy, such as a user's `app update`.
+
+        A chart's deploy cannot be queued. An earlier push whose rollouts are in its way is rolled back first, because
+        they may be broken, and take minutes to fail.
+        """
         index, shown = self._fsm.watch.index, ""
-        while awaited := min(_list_foreign_rollouts(self._fsm.state, run.namespace), default=""):
+        while awaited := min(_list_blocking_rollouts(state := self._fsm.state, run), default=""):
             if awaited != shown:
                 shown = awaited
                 await progress.line(f"waiting for {shown}, which changes the stack now")
+            row = find_open_deploy(state, run.namespace) if _is_chart(state, run.namespace) else None
+            if row is not None and row.source.run_id and row.status is StackDeployStatus.APPLYING:
+                try:
+                    await progress.cancel_deploy(abandon(state, row, f"cancelled by run {run.number}"))
+                except StepFailed as refusal:
+                    await progress.line(f"deploy {row.number} of an earlier run was not cancelled: {refusal}")
             index = await self._fsm.watch.wait_past(index)
 
 
@@ -164,13 +176,26 @@ def _find_newer_run(state: State, run: PipelineRun) -> PipelineRun | None:
     return next((each for each in newer if each.reason != "schedule"), None)
 
 
-def _list_foreign_rollouts(state: State, stack: str) -> list[str]:
-    """Return the ids of the rollouts in progress that belong to no stack deploy. Paused ones wait for a user."""
-    changes = (each for row in list_deploys(state, stack) for each in (*row.changes, *(row.rollback_changes or ())))
-    known = {each.deployment_id for each in changes}
+def _is_chart(state: State, stack: str) -> bool:
+    return find_release_secret(state, stack, stack) is not None
+
+
+def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
+    """Return the rollouts in progress behind which the cluster does not queue the run's deploy.
+
+    Paused ones are left out, because they wait for a user.
+    """
+    stack, rows = run.namespace, list_deploys(state, run.namespace)
+    if any(row.source.run_id == run.id for row in rows):
+        return []
+    is_chart = _is_chart(state, stack)
+    if is_chart and rows and rows[-1].status is StackDeployStatus.ROLLING_BACK and rows[-1].rollback_changes is None:
+        return [f"the rollback of deploy {rows[-1].number}"]
+    changes = (each for row in rows for each in (*row.changes, *(row.rollback_changes or ())))
+    queued_behind = set() if is_chart else {each.deployment_id for each in changes}
     changing = map(state.apps.__getitem__, state.changing_apps)
     found = (state.find_deployment(app) for app in changing if app.spec.namespace == stack)
-    active = (each for each in found if each is not None and each.status.active and each.id not in known)
+    active = (each for each in found if each is not None and each.status.active and each.id not in queued_behind)
     return [
         each.id for each in active if each.status is not DeploymentStatus.PAUSED and not is_only_watched(state, each)
     ]
@@ -181,7 +206,7 @@ def _find_format(state: State, stack: str) -> StackFormat | None:
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or pipeline.deployed is None or pipeline.deployed.at_s < pipeline.updated_at_s:
         return None
-    if find_release_secret(state, stack, stack) is not None:
+    if _is_chart(state, stack):
         return "helm"
     return None if find_files_secret(state, stack) is None else "compose"
 

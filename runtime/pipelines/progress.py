@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from consensus.commands import AdvancePipelineRun, CancelPipelineRun, WatchStackFiles
+from consensus.commands import AdvancePipelineRun, AdvanceStackDeploy, CancelPipelineRun, WatchStackFiles
 from consensus.model.pipeline_run import CLONE, CaseCounts, Commit, PipelineRun
 from runtime.pipelines.tools import StepFailed, Tools
 
@@ -45,6 +45,10 @@ class Progress:
     async def give_way(self, newer: PipelineRun) -> None:
         """End the run as canceled. Raises StepFailed if it has ended."""
         await self._tools.report(CancelPipelineRun(self._run.id, f"it only waited, and gave way to run {newer.number}"))
+
+    async def cancel_deploy(self, command: AdvanceStackDeploy) -> None:
+        """Cancel the stack deploy that an earlier run has left. Raises StepFailed if the cluster refuses."""
+        await self._tools.report(command)
 
     async def _advance(self, *, commit: Commit | None = None, tests: CaseCounts | None = None) -> None:
         run = self._run

@@ -191,7 +191,7 @@ def test_manifests_are_a_stack_and_get_what_steps_have_made(site):
 
     job = _HOOK.replace(', annotations: {helm.sh/hook: "pre-install,pre-upgrade"}', "")
     run = site.push("kube", {"kube/job.yaml": job.replace("COMMAND", "false")})
-    assert (run["status"], "job migrate: " in run["message"].partition("\n")[0]) == ("failed", True), run
+    assert (run["status"], "job migrate fails: " in run["message"].partition("\n")[0]) == ("failed", True), run
     site.deploy("kube", {"kube/job.yaml": job.replace("COMMAND", "true")})
 
 

@@ -128,16 +128,19 @@ class Shop:
         return self.cli("catalog", "install", str(self.file), "--name", self.name, "--no-protect", "--yes")
 
     def push(self, documents=None):
+        self.start_run(documents)
+        return self.wait_for_run()
+
+    def start_run(self, documents):
         documents = documents or {"compose.yaml": json.loads(self.file.read_text())}
         self.git.push("A release", {f"{self.name}/{name}": json.dumps(each) for name, each in documents.items()})
         assert self.cli("stack", "deploy", self.name, "--repository", self.git.url, "--path", self.name, "-d") == 0
-        return self.wait_for_run()
 
     def wait_for_run(self):
         catch_up(self.cluster)
 
         def find_ended_run():
-            (run,) = self.get(f"/cicd/pipelines/{self.name}/runs")["runs"]
+            run = self.get(f"/cicd/pipelines/{self.name}/runs")["runs"][0]
             return run["end_time"] and run
 
         # The child process starts in real time, while simulated minutes pass.
@@ -331,18 +334,34 @@ def test_a_push_has_its_commit_and_the_history_has_manual_deploys_too(shop):
     assert shop.get("/apps/web")["containers"][0]["id"] == before
 
 
+def make_pod(command, **more):
+    return {"template": {"spec": {"containers": [{"name": "main", "image": "x", "command": command, **more}]}}}
+
+
+def make_chart(version, **more):
+    pod = make_pod(["serve"], env=[{"name": "VERSION", "value": version}], **more)
+    web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": pod}
+    return {"Chart.yaml": {"apiVersion": "v2", "name": "shop", "version": "1.0.0"}, "templates/web.yaml": web}
+
+
 @pytest.mark.soak
 def test_the_hook_of_a_pushed_chart_gets_more_than_ten_minutes(shop):
-    def make_pod(command, **more):
-        return {"template": {"spec": {"containers": [{"name": "main", "image": "x", "command": command, **more}]}}}
-
     metadata = {"name": "migrate", "annotations": {"helm.sh/hook": "pre-install"}}
     slow = make_pod(["migrate", "1"], env=[{"name": "TAKES", "value": "660"}])
     hook = {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": slow}
-    web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": make_pod(["serve"])}
-    chart = {"apiVersion": "v2", "name": "shop", "version": "1.0.0"}
-    assert shop.push({"Chart.yaml": chart, "templates/hook.yaml": hook, "templates/web.yaml": web}) == 0
+    assert shop.push({**make_chart("1"), "templates/hook.yaml": hook}) == 0
     assert (MIGRATIONS, shop.get(f"/stacks/{shop.name}")["last_deploy"]["status"]) == (["1"], "succeeded")
+
+
+@pytest.mark.soak
+def test_a_push_of_a_chart_does_not_wait_for_the_broken_one_before_it(shop):
+    assert shop.push(make_chart("1")) == 0
+    shop.start_run(make_chart("2", readinessProbe={"exec": {"command": ["is-healthy", "never"]}}))
+    wait_until(lambda: shop.get("/apps/web")["deployment_id"], 3000, "the broken rollout", poll_s=2)
+    assert shop.push(make_chart("3")) == 0, shop.output
+    _, broken, _ = shop.get(f"/stacks/{shop.name}/deploys")["deploys"]
+    assert broken["message"].startswith(("cancelled by run 3", "superseded"))
+    assert shop.get("/apps/web")["env"]["VERSION"] == "3"
 
 
 @pytest.mark.soak
