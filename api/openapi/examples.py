@@ -30,6 +30,7 @@ _BY_NAME: dict[str, Any] = {
     "container_id": "3f9c1b2a7e",
     "container_ids": ["3f9c1b2a7e", "8d04e6f512"],
     "service_id": "web.local",
+    "history": "5be1c07a",
     "node_id": "node-1",
     "leader": "node-1",
     "voters": ["node-1", "node-2", "node-3"],

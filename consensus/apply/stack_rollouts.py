@@ -79,7 +79,8 @@ def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
     """Return what the next changes of an open deploy must wait for."""
     if row.status is StackDeployStatus.ROLLING_BACK:
         checkpoint = find_checkpoint(state, row)
-        names = [] if checkpoint is None else [name for name, spec in checkpoint.before.apps.items() if spec]
+        replaced = {} if checkpoint is None else checkpoint.before.apps
+        names = [name for name, spec in replaced.items() if spec]
     else:
         coming = (each for each in row.changes if each.is_deferred or row.status is StackDeployStatus.QUEUED)
         names = [each.name for each in coming if each.kind == "app" and each.change in ("create", "update")]
