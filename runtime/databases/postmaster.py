@@ -58,7 +58,7 @@ class Postmaster:
         """Remember the container's first process, if this daemon sees it."""
         if container.pid is None:
             return
-        with suppress(*_GONE):
+        with suppress(psutil.Error, OSError):
             first = psutil.Process(container.pid)
             # The pid is another process's if the engine is on another machine, or in another pid namespace.
             is_named = container.engine_id.encode() in Path(f"/proc/{first.pid}/cgroup").read_bytes()
