@@ -55,6 +55,10 @@ class Gitea(Application):
         self._git("add", ".")
         self._git("commit", "-m", key)
         self._git("push", "origin", f"HEAD:refs/heads/{key}")
+        # git reports success before the hook records the push in the database, so it acknowledges no commit there.
+        newest = self.visitor.get(f"{_REPOSITORY}/branches").raise_for_status().json()
+        if key not in (branch["name"] for branch in newest):
+            raise RequestFailed(f"the push of {key} has reached git, but not the database")
 
     def read_keys(self) -> list[str]:
         pushed = set(re.findall(r"refs/heads/(\S+)", self._git("ls-remote", "origin")))

@@ -88,9 +88,10 @@ class Stack:
 
 def rotate_password(stack):
     password, template = secrets.token_hex(12), str(stack.platform.find_template(stack.name))
-    with stack.application.keep_writing():
+    with stack.application.keep_writing() as failures:
         stack.ask(f"ALTER ROLE CURRENT_USER PASSWORD '{password}'")
         stack.platform.run("catalog", "install", template, "--set", f"SERVICE_PASSWORD_POSTGRES={password}")
+    print(f"writes that failed: {[str(each)[:80] for each in failures]}")
     assert (
         stack.platform.run("exec", f"{stack.name}/db", "--", "sh", "-c", "echo $POSTGRES_PASSWORD").strip() == password
     )
