@@ -24,11 +24,13 @@ class Server:
     def __init__(self) -> None:
         self.app: dict[str, Any] = {"name": "db", "image": "pg:17", "volumes": [{"name": "data", "mount_path": "/a/b"}]}
         self.stage = "completed"
+        self.reads_before_start = 0
         self.warnings: list[str] = []
         self.posts: list[tuple[Any, float]] = []
 
     def answer(self, method: str, path: str, body: Any, timeout_s: float) -> Any:
         if method == "POST":
+            assert self.reads_before_start <= 0
             self.posts.append((body, timeout_s))
             if path.endswith("/upgrade") and self.stage == "completed" and not body["check"]:
                 self.app = {**self.app, "image": "pg:18", "volumes": [{"name": "data", "mount_path": "/a"}]}
@@ -36,6 +38,9 @@ class Server:
             return {"name": "db", "namespace": "default", "id": "1", "message": "The answer", **restored}
         if path.startswith("/api/apps"):
             return self.app
+        self.reads_before_start -= 1
+        if self.reads_before_start > 0:
+            return {"name": "db", "namespace": "default", "volume": None, "protection": "unknown"}
         upgrade = {"id": "1", "image": "pg:18", "stage": self.stage, "message": "The result", "finished_at": "now"}
         return {
             "name": "db",
@@ -88,6 +93,13 @@ def test_a_restore_names_its_time_in_utc_and_may_take_days(server: Server, text:
         ("2026-03-01T13:02:00+00:00", dry_run) for dry_run in (True, None)
     ]
     assert min(limit_s for _, limit_s in server.posts) > 86400
+
+
+def test_a_restore_waits_until_a_new_database_has_reported_its_volume(server: Server) -> None:
+    server.reads_before_start = 3
+    done = run("database restore db --to latest --replace")
+    assert done.exit_code == 0, done.output
+    assert [body["to"] for body, _ in server.posts] == ["latest", "latest"]
 
 
 def test_the_python_client_waits_for_a_restore(server: Server) -> None:

@@ -63,7 +63,7 @@ def test_each_request_names_the_schedule_that_the_user_means(
         assert fields["namespace"] == "copy"
         if name := fields.get("schedule"):
             named.add(name if "/" in name else f"copy/{name}")
-        data = {"name": "db", "namespace": "copy", "message": "Done", "loses_data": False}
+        data = {"name": "db", "namespace": "copy", "volume": "data", "message": "Done", "loses_data": False}
         return plain._Answer(200, {}, json.dumps({"success": True, "data": data}).encode())
 
     monkeypatch.setattr(plain.PlainClient, "_send", send)

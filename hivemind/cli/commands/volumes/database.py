@@ -36,6 +36,7 @@ _COLUMNS = {
 }
 _START_S = 900.0
 """How long the commands wait for a server to start. That of a copy or a restore may have WAL to replay."""
+_FIRST_START_S = 60.0
 _STAGES = {
     "checking": "rehearsing the upgrade on a snapshot",
     "converting": "stopped; converting the data",
@@ -134,6 +135,17 @@ def _wait_for_server(session: Session, name: str) -> None:
     wait_for_replicas(session, name, _START_S)
 
 
+async def _wait_for_first_start(client: Client, name: str) -> None:
+    """Wait until the server has reported its volume. A deploy returns before `initdb` ends."""
+    from hivemind.watching.polling import look_until
+
+    async def look() -> bool:
+        return (await client.get(f"/databases/{path_part(name)}"))["volume"] is not None
+
+    # After that, the restore is refused with the reason.
+    await look_until(look, _FIRST_START_S)
+
+
 def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
     """Wait for the app `before` to run with its other data, print `answer`, and name what its file now lacks."""
     after = _fetch_app(session, before["name"])
@@ -192,6 +204,9 @@ def restore(
         raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
     schedule = schedule and session.add_namespace(schedule)
     session, row = _find_own(session, name)
+    if row["volume"] is None and row["protection"] != "stopped":
+        print_remark(f"Waiting for the first start of {row['name']}.")
+        session.run(lambda client: _wait_for_first_start(client, row["name"]))
     path = f"/databases/{path_part(row['name'])}/restore"
     body = {
         "to": "latest" if to is None else to.isoformat(),
