@@ -48,8 +48,8 @@ export const CancelDeploy = ({ stack, deploy }) =>
     about="Its changes are rolled back, unless it is the stack's first deploy. A running migration finishes first, and its changes to the data stay."
     run=${() => post(`${pathOf(stack, deploy.number)}/cancel`)} />`;
 
-/** @param {{stack: any, deploy: any}} props */
-export function DeployResult({ stack, deploy }) {
+/** @param {{stack: any, deploy: any, children?: any}} props `children`: further items of the list of services */
+export function DeployResult({ stack, deploy, children }) {
   const [headline, tone] = headlineOf(deploy);
   const failed = new Set(deploy.failures.map((/** @type {any} */ one) => one.name));
   const services = [...deploy.services].sort((one, other) => ORDER.indexOf(one.state) - ORDER.indexOf(other.state));
@@ -64,6 +64,7 @@ export function DeployResult({ stack, deploy }) {
     <ul class="outcome">
       ${deploy.failures.slice(0, SHOWN).map((/** @type {any} */ one) => html`<${Failure} key=${one.name} stack=${stack} deploy=${deploy} failure=${one} />`)}
       ${open.slice(0, SHOWN).map((one) => html`<${Progress} key=${`${one.kind}/${one.name}`} stack=${stack.name} service=${one} />`)}
+      ${children}
     </ul>
     ${hidden > 0 && html`<p>and ${hidden} more</p>`}
   `;

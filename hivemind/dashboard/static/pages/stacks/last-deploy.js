@@ -84,8 +84,7 @@ function RecordedDeploy({ stack }) {
   const title = html`Last deploy <span class="faint">#${deploy.number} by ${deploy.author}, <${Ago} at=${deploy.created_at} /></span>`;
   return html`<${Panel} title=${title} kind=${headlineOf(deploy)[1] === "bad" ? "rollout failed" : "rollout"} actions=${html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} />`}>
     <${Problem} error=${error} />
-    <${DeployResult} stack=${stack} deploy=${deploy} />
-    ${brokenSince.length > 0 && html`<ul class="outcome">${brokenSince.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}</ul>`}
+    <${DeployResult} stack=${stack} deploy=${deploy}>${brokenSince.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}<//>
     ${may("GET /events", stack.name) && stack.services.length > 0 && html`<${DeployLog} stack=${stack} since=${deploy.created_at} isOpen />`}
   <//>`;
 }
