@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Literal
 
 import trio
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
@@ -76,7 +76,7 @@ class OneOffAnswer(Struct, frozen=True, kw_only=True):
         image_entrypoint, image_command: those of the image, with `inspect`; empty if it has none, or cannot be read.
     """
 
-    spec: AppSpec
+    spec: dict[str, Any]
     objects: list[DeployedObject]
     temporary: list[DeployedObject]
     warnings: list[str]
@@ -110,7 +110,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     done = await execute(call, [each for each in planned if (each.kind, each.verb) != ("volume", "update")], {})
     facts = (await call.deps.inspect_image(spec.pinned_image, stack) if body.inspect else None) or ImageFacts()
     return OneOffAnswer(
-        spec=spec,
+        spec=to_builtins(spec),
         objects=done.objects,
         temporary=[DeployedObject(kind=_KINDS[table], name=name, change="create") for table, name in temporary],
         warnings=[*map(str, plan.wanted.notes), *warnings, *done.warnings],

@@ -26,19 +26,9 @@ class Resources(Struct, frozen=True, kw_only=True):
 
 
 class Port(Struct, frozen=True, kw_only=True):
-    """A port of the container; with `host_port` it is published on every node and balanced over the replicas.
+    """A port of a container.
 
     Attributes:
-        container_port: the port at which the container listens.
-        host_port: the port of every node that leads to it; by default none.
-        protocol: ``tcp`` or ``udp``.
-        name: for checks, ports of services, and SRV records such as ``_http._tcp.web``.
-        service: the service that has this port, by default that of the app. It is created if it does not exist.
-        service_port: the port of the service's virtual address, by default `container_port`.
-        host_address: publish `host_port` only at this address, such as ``127.0.0.1``, on the nodes that have it.
-            ``0.0.0.0`` publishes it without IPv6.
-        mode: with `host`, a node leads `host_port` only to its own replicas, which then see the client's address. Nodes
-            without a replica refuse connections.
         node_port: the port at the container's `ip_address`, once it runs.
     """
 
@@ -63,18 +53,9 @@ class Autoscaled(Struct, frozen=True, kw_only=True):
 
 
 class Autoscale(Struct, frozen=True, kw_only=True):
-    """Keeps the mean CPU use of an app's replicas near `cpu_target`, with `min` to `max` replicas.
+    """The autoscaling of an app.
 
     Attributes:
-        min: the bounds of the number of replicas.
-        max: the bounds of the number of replicas.
-        cpu_target: percent of the CPU that a replica requests (`resources.cpu`), or of one core if it requests none.
-        tolerance: the number stays while the use differs from the target by less than this share of it. The default is
-            that of Kubernetes.
-        up_window: the number rises only to the lowest recommendation of this period, so that short peaks change
-            nothing.
-        down_window: the number falls only to the highest recommendation of this period. The default is that of
-            Kubernetes.
         last: the last change that it made.
     """
 
@@ -169,7 +150,7 @@ class App(Struct, frozen=True, kw_only=True):
     updated_at: datetime | None = None
     running_replicas: int = 0
     status: str = ""
-    ports: list[dict[str, Any]] = field(default_factory=list)
+    ports: list[Port] = field(default_factory=list)
     domains: list[str] = field(default_factory=list)
     labels: dict[str, str] = field(default_factory=dict)
 

@@ -18,7 +18,7 @@ type OneOff struct {
 	Inspect bool `json:"inspect,omitempty"`
 	// Spec: the service as a deploy of the project would run it. Send the fields that you need to POST /deploy, under
 	// another name and without the labels.
-	Spec *Deployment `json:"spec,omitempty"`
+	Spec map[string]any `json:"spec,omitempty"`
 	// Objects: the dependencies, and the volumes, secrets and config files that they and the service need.
 	Objects []DeployedObject `json:"objects,omitempty"`
 	// Temporary: copies of the secrets and config files that have changed, but that deployed services use. Only Spec
