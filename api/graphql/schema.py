@@ -41,10 +41,12 @@ from api.routes.stacks import STACK
 from api.routes.volumes import VOLUME
 from api.views.deployment import DeploymentProgress, RevisionItem, deployment_progress, revision_item
 from api.views.preview import PreviewItem, describe_preview
+from api.views.stack_deploy import StackDeployItem, deploy_item
 from api.views.versions import VersionItem, version_items
 from consensus.encoding.timestamp import format_utc
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.queries.previews import list_previews
+from consensus.queries.stack_deploys import list_deploys
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -158,7 +160,10 @@ class _Builder:
                 "deployments": self._many(DEPLOYMENT, _deployments_of_app),
             }
         if noun is STACK:
-            return {"previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_previews)}
+            return {
+                "previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_previews),
+                "deploys": GraphQLField(self.types.of(list[StackDeployItem]), resolve=_deploys),
+            }
         if noun is NODE:
             return {
                 "name": GraphQLField(GraphQLNonNull(GraphQLString), resolve=lambda row, info: row.key),
@@ -295,6 +300,12 @@ def _history(row: Row, info: Info) -> list[RevisionItem]:
 def _previews(row: Row, info: Info) -> list[PreviewItem]:
     state = context_of(info).state
     return [describe_preview(state, preview) for preview in list_previews(state, row.key)]
+
+
+def _deploys(row: Row, info: Info) -> list[StackDeployItem]:
+    context = context_of(info)
+    rows = list_deploys(context.state, row.key)[::-1]
+    return [deploy_item(context.state, each, context.now_s, context.deploy_watch_s) for each in rows]
 
 
 def _versions(row: Row, info: Info) -> list[VersionItem]:

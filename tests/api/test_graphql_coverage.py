@@ -25,6 +25,8 @@ FIELDS = {
     "GET /helm/releases": "helm_releases",
     "GET /stacks/{stack_name}": "stack",
     "GET /stacks/{stack_name}/previews": "stack.previews",
+    "GET /stacks/{stack_name}/deploys": "stack.deploys",
+    "GET /stacks/{stack_name}/deploys/{number}": "stack.deploys",
     "GET /alerts": "alerts",
     "GET /alerts/{id}": "alert",
     "GET /deployments": "deployments",

@@ -34,6 +34,11 @@ async def test_a_rollback_restores_a_retained_deploy_with_its_secret_and_its_fil
     assert (await world.admin.get("/stacks/shop/file"))["file"] == "# 1"
     listed = (await world.admin.get("/stacks/shop/deploys"))["deploys"]
     assert [(each["number"], each["current"]) for each in listed] == [(4, True), (3, False), (2, False), (1, False)]
+    query = '{ stack(id: "shop") { deploys { number status current } } }'
+    _, body, _ = await world.admin.request("POST", "/graphql", {"query": query})
+    assert body["data"]["stack"]["deploys"] == [
+        {name: each[name] for name in ("number", "status", "current")} for each in listed
+    ]
 
 
 async def test_a_rollback_does_not_run_an_old_migration(clock, world):
