@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from consensus.queries.stack_deploys import find_open_deploy
-
 from consensus.apply.pipeline_run import docker_nodes, obstacle, runs_of
 from consensus.commands import AssignPipelineRun, EndPipelineRun
 from consensus.model.app import App
@@ -23,6 +21,7 @@ from consensus.queries.deadline import find_first_start_deadline_s
 from consensus.queries.first_start import describe_failed_start, find_proven_at_s
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.pipeline_turns import Turns
+from consensus.queries.stack_deploys import find_open_deploy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from runtime.builds.places import choose_builders
