@@ -54,7 +54,7 @@ type MajorUpgrade struct {
 	Stage   string `json:"stage"`
 	Message string `json:"message"`
 	// Warnings: what the upgrade drops or could not check; empty until the check has passed.
-	Warnings   []string   `json:"warnings"`
+	Warnings   *[]string  `json:"warnings"`
 	StartedAt  time.Time  `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 }
@@ -116,7 +116,7 @@ type DatabaseRestore struct {
 	Backup  string `json:"backup,omitempty"`
 	Message string `json:"message,omitempty"`
 	// Warnings: about damaged backups that were passed over, and about other data that may have been meant.
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings *[]string `json:"warnings,omitempty"`
 
 	rest string // of a newer server
 }

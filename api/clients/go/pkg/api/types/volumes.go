@@ -127,7 +127,7 @@ type LastFailover struct {
 	// MostLostS: the same if that machine was only cut off, and went on serving.
 	MostLostS float64 `json:"most_lost_s"`
 	// LosslessDatabases: the databases that lost no acknowledged commit. The figures apply only to other files.
-	LosslessDatabases []string `json:"lossless_databases"`
+	LosslessDatabases *[]string `json:"lossless_databases"`
 }
 
 // Recovery is the backup that loses the least, if the volume's node is lost.
