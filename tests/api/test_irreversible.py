@@ -75,7 +75,7 @@ TABLE = (
     Row(
         (
             *(f"PUT {STACK}", f"PUT {STACK}/source", f"DELETE {STACK}/source", "POST /manifests"),
-            *(f"POST {STACK}/{verb}" for verb in ("stop", "start", "restart", "revert")),
+            *(f"POST {STACK}/{verb}" for verb in ("stop", "start", "restart", "revert", "prepare-run")),
             *(f"POST {STACK}/deploys/{{number}}/{verb}" for verb in ("cancel", "redeploy")),
             *("POST /helm/releases", f"PUT {RELEASE}", f"POST {RELEASE}/rollback", f"POST {RELEASE}/test"),
             *("POST /helm/repositories", "DELETE /helm/repositories/{repository_name}"),

@@ -147,6 +147,7 @@ async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
         "failover": "auto",
         "in_pool": False,
         "replication": None,
+        "recovery": None,
     }
     assert made["name"] == "made-on-use"
     assert await admin.get("/volumes/data") == data
