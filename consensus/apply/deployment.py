@@ -38,6 +38,7 @@ from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
 from consensus.queries.confinement import confines
 from consensus.queries.databases import explain_forbidden_slots, explain_other_major, explain_upgrading
+from consensus.queries.migrations import find_lost_node
 from consensus.queries.writers import list_single_writer_volumes
 
 WAITING = 20
@@ -412,11 +413,7 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
     if deployment.strategy.failure_action == "pause":
         failed = rollout.put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=reason)
     elif deployment.one_shot and deployment.step and _refuse_promotion(draft, deployment) is None:
-        # The app keeps the failed replica with its log, and the next start runs the new version again.
-        stop_hooks(draft, deployment, reason)
-        if not deployment.promoted:
-            deployment = rollout.take_over(draft, app, deployment)
-        failed = rollout.finish(draft, draft.state.apps[app.name], deployment, DeploymentStatus.FAILED, reason)
+        failed = _end_one_shot(draft, app, deployment, reason)
     elif (
         draft.state.feature_level >= CHECKED_ROLLBACKS
         and deployment.in_place
@@ -430,6 +427,26 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
     else:
         failed = rollout.turn_back(draft, app, deployment, reason)
     rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)
+    return Done()
+
+
+def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
+    """Fail the deployment. The app keeps its replica and log, and the next start runs the new version again."""
+    stop_hooks(draft, deployment, reason)
+    if not deployment.promoted:
+        deployment = rollout.take_over(draft, app, deployment)
+    return rollout.finish(draft, draft.state.apps[app.name], deployment, DeploymentStatus.FAILED, reason)
+
+
+def abort(draft: Draft, deployment_id: str, reason: str) -> AnyOutcome:
+    """Roll a deployment back. That of a migration on a lost node only ends, or the old version would run again."""
+    deployment = draft.state.deployments.get(deployment_id)
+    app = None if deployment is None or not deployment.status.active else draft.state.apps.get(deployment.app)
+    if not (deployment and app and find_lost_node(draft.state, app)) or _refuse_promotion(draft, deployment):
+        return rollback(draft, RollbackDeployment(deployment_id), reason=reason)
+    app = replace(app, failed_rollout=deployment.id)
+    draft.put_app(app)
+    rollout.emit(draft, EventType.DEPLOYMENT_FAILED, _end_one_shot(draft, app, deployment, reason))
     return Done()
 
 

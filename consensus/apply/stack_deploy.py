@@ -12,7 +12,7 @@ from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
-from consensus.commands import AdvanceStackDeploy, BeginStackDeploy, RollbackDeployment
+from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
 from consensus.model.app import App
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL
 from consensus.model.mounts import DataMount
@@ -68,7 +68,7 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
     is_rollback = command.status is StackDeployStatus.ROLLING_BACK
     reason = f"deploy {row.number} of the stack {'is rolled back' if is_rollback else 'supersedes it'}"
     for rollout_id in command.aborts:
-        outcome = deployment.rollback(draft, RollbackDeployment(rollout_id), reason=reason)
+        outcome = deployment.abort(draft, rollout_id, reason)
         if isinstance(outcome, Refusal):
             return outcome
     if command.applied is not None:

@@ -14,6 +14,7 @@ from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
 from consensus.queries.endings import has_ended
+from consensus.queries.migrations import find_lost_node
 from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -89,6 +90,8 @@ def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
 
 def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
     """Return whether no hook or one-shot of the rollout has started. Those must run to their end."""
+    if find_lost_node(state, app) is not None:
+        return True
     if rollout.promoted or rollout.step == 0:
         return False
     started = (task for task in list_replicas(state, app) if task.node_id is not None)
@@ -101,6 +104,9 @@ def _list_migrations(state: State, stack: str) -> Iterator[str]:
         name, rollout = short(app.name), state.find_deployment(app)
         if rollout is not None and rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
             yield f"the pre hook of {name} (`hivemind deployment rollback {rollout.id}` ends it)"
+        elif find_lost_node(state, app) is not None:
+            # It may never report its end.
+            continue
         elif is_migration(state, app) and any(
             task.node_id is not None and not has_ended(task) for task in list_replicas(state, app)
         ):

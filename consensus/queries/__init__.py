@@ -26,6 +26,7 @@ leaving.py          what a node takes with it when it leaves
 lost_replicas.py    replicas on lost nodes, which stay until their successors serve
 machine_order.py    makes the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation
+migrations.py       migrations whose node is lost or drained
 namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
 authors.py          with which rights a version of a secret or config file was written

@@ -16,6 +16,7 @@ from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
+from consensus.queries.migrations import find_lost_node
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stop_order import compute_longest_stop_s, may_run
 from consensus.store.state import State
@@ -50,6 +51,8 @@ def find_deadline_s(
     stopped_at_s = 0.0 if deployment is None else deployment.stopped_at_s
     moved_at_s = max(since_s, stopped_at_s, *(_find_moved_at_s(task, wall_s) for task in (*tasks, *dependencies)))
     awaited = list_awaited_apps(state, app, revision)
+    lost_nodes = filter(None, (find_lost_node(state, each) for each in (app, *awaited)))
+    moved_at_s = max([moved_at_s, *(node.status_since_s for node in lost_nodes)])
     if awaits_work(state, app, awaited):
         moved_at_s = max(moved_at_s, wall_s)
     elif stops_s := list(_list_longest_stops_s(state, app)):

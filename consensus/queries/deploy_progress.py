@@ -15,6 +15,7 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MOST_RESTARTS
 from consensus.model.job import Job
 from consensus.model.namespace import short
+from consensus.model.node import Node
 from consensus.model.run import JobRunStatus
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.model.strategy import RollingUpdate
@@ -23,14 +24,18 @@ from consensus.queries.deadline import find_deadline_s, find_patience_s
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended, was_one_shot
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
+from consensus.queries.migrations import find_lost_node
 from consensus.queries.progress import find_serving_since_s
-from consensus.queries.stack_deploys import find_row, is_migration, list_replicas
+from consensus.queries.stack_deploys import find_checkpoint, find_row, is_down, is_migration, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
 
 PROOF_S, PROOF_AFTER_RESTART_S = 3.0, 10.0
 """How long a container without a health check, and a restarted one, must run until it counts as started. Programs that
 fail mostly exit at once. After a run of ten seconds, the pauses between restarts begin with the shortest one again."""
+OUTAGE_PATIENCE_S = 60.0
+"""How long a deploy waits for the lost node of its migration while a service is down, which a rollback brings back.
+A daemon restarts in less."""
 ServiceState = Literal["waiting", "paused", "ready", "failed"]
 
 
@@ -127,6 +132,8 @@ def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App,
     seen = ServiceProgress(
         name=change.name, ready=len(current), wanted=app.spec.replicas, deployment_id=change.deployment_id
     )
+    if (node := find_lost_node(state, app)) is not None:
+        return _observe_lost_migration(state, row, app, node, seen, clock.now_s)
     own, running = state.deployments.get(change.deployment_id), state.find_deployment(app)
     if own is not None and own.status is not DeploymentStatus.COMPLETED:
         ready = sum(task.revision in own.new_revisions for task in current)
@@ -156,6 +163,29 @@ def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App,
     doing = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
     seen = replace(seen, message=_explain(unready) or ("no node fits" if has_no_node else doing))
     return seen if stopping else _apply_deadline(state, app, unready, seen, clock)
+
+
+def _observe_lost_migration(
+    state: State, row: StackDeploy, app: App, node: Node, seen: ServiceProgress, now_s: float
+) -> ServiceProgress:
+    """Wait for the node until the progress deadline. Only a user can decide to run the migration again."""
+    patience_s = find_patience_s(state, app, app.spec.update_strategy or RollingUpdate())
+    if row.mode == "atomic" and find_checkpoint(state, row) is not None and _has_outage(state, row):
+        patience_s = min(patience_s, OUTAGE_PATIENCE_S)
+    due_at_s = node.status_since_s + patience_s
+    message = f"its node {node.id} is lost, so its result is unknown"
+    # The message of its rollout would replace this one.
+    seen = replace(seen, deployment_id="")
+    if now_s < due_at_s:
+        return replace(seen, message=f"{message}; waiting for the node", due_at_s=due_at_s)
+    return replace(seen, state="failed", message=f"{message}; check the data, because the next deploy runs it again")
+
+
+def _has_outage(state: State, row: StackDeploy) -> bool:
+    """Return whether a service that served before the deploy is down."""
+    names = (each.name for each in row.changes if each.kind == "app" and each.change != "create")
+    apps = (find_row(state, "apps", row.stack, name) for name in names if name not in row.down)
+    return any(app is not None and not is_migration(state, app) and is_down(state, app) for app in apps)
 
 
 def _observe_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgress) -> ServiceProgress:

@@ -11,6 +11,7 @@ from consensus.model.alert import AlertKind
 from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.task import Task, TaskState
+from consensus.queries import migrations
 from consensus.queries.addresses import list_departing
 from consensus.queries.lost_replicas import omit_succeeded
 from consensus.queries.stranded import describe_stranded
@@ -104,6 +105,12 @@ def waits_for_handover(state: State, app: App, task: Task) -> bool:
     return not app.rollout and task.generation == app.generation and find_carrying_group(state, task) is not None
 
 
+def awaits_migration(state: State, app: App, task: Task) -> bool:
+    """Return whether a drain leaves the task alone until it has ended, because it is a running migration."""
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.draining and migrations.is_unfinished(state, app, task)
+
+
 def _stays_for_data(state: State, app: App, task: Task) -> bool:
     """Return whether a drain leaves the task running if its successor finds no node."""
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
@@ -124,6 +131,8 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
         hold = explain_move(state, group)
         return Remaining(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
     app = state.apps.get(task.app)
+    if app is not None and awaits_migration(state, app, task):
+        return Remaining(task.id, task.app, "it is a migration, which runs to its end")
     if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):
         return Remaining(task.id, task.app, reason, blocked=True, pinned=True)
     successors = [

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from consensus.log.features import STACK_DEPLOYS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.findings import MOST_RESTARTS
 from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp
@@ -44,7 +46,14 @@ def list_ended_replicas(state: State, app: App) -> list[Task]:
     deployment = _find_forward_deployment(state, app)
     if deployment is not None and not deployment.in_place:
         return []
-    return [task for task in _list_replicas(state, app) if has_ended(task)]
+    return [task for task in _list_replicas(state, app) if has_ended(task) or _is_lost_migration(state, app, task)]
+
+
+def _is_lost_migration(state: State, app: App, task: Task) -> bool:
+    node = state.nodes.get(task.node_id or "")
+    if state.feature_level < STACK_DEPLOYS or node is None or node.status is not NodeStatus.LOST:
+        return False
+    return app.spec.restart.policy != "always" and must_complete(state, app)
 
 
 def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
@@ -86,7 +95,9 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     dependencies = spec.depends_on
     # A rollback does not restore one-shots. They keep the failed deploy's version, which needs that deploy's migration.
     is_one_shot = app is not None and was_one_shot(state, app)
-    if not is_one_shot and _is_restored(state, spec.namespace, is_update=app is not None and revision != app.revision):
+    is_update = app is not None and revision != app.revision
+    is_aborted = app is not None and not is_update and _is_aborted(state, app)
+    if not is_one_shot and (is_aborted or _is_restored(state, spec.namespace, is_update=is_update)):
         dependencies = [each for each in dependencies if each.condition != "completed"]
     measured = (measure_dependency(state, dependency, awaits_updates=awaits_updates) for dependency in dependencies)
     return [awaited for awaited in measured if awaited is not None]
@@ -96,6 +107,15 @@ def was_one_shot(state: State, app: App) -> bool:
     """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
     last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
     return must_complete(state, app) or (last is not None and last.one_shot)
+
+
+def _is_aborted(state: State, app: App) -> bool:
+    """Return whether the app's rollout is returning to a version that served before its stack's open deploy."""
+    deployment = state.find_deployment(app)
+    if deployment is None or deployment.status is not DeploymentStatus.ROLLING_BACK:
+        return False
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
+    return any(short(app.name) not in row.down for row in rows)
 
 
 def _is_restored(state: State, stack: str, *, is_update: bool) -> bool:

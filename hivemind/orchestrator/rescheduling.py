@@ -16,6 +16,7 @@ from consensus.log.features import AWAITED_REPLICAS
 from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
+from consensus.queries import migrations
 from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.writers import awaits_end_of, waits_for_node
@@ -85,8 +86,10 @@ def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: f
     if any(group.fence == "armed" and group.failover is None for group in list_task_groups(state, task)):
         # No successor can start before the lease has ended. If only the daemon was killed, it is back by then.
         return _Step.WAIT
-    # The successor of a one-shot that has completed would do its work again.
-    if task.has_completed or wall_s - node.status_since_s < _find_patience_s(state, app, node, task):
+    # The successor of a one-shot that has completed, or of a migration that has started, would do its work again.
+    if task.has_completed or migrations.must_stay(state, app, task):
+        return _Step.WAIT
+    if wall_s - node.status_since_s < _find_patience_s(state, app, node, task):
         return _Step.WAIT
     if not _may_stay_beside_successor(state, app, node, task):
         return _Step.RELEASE

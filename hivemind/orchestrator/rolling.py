@@ -18,7 +18,7 @@ from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.task import Task
-from consensus.queries.drain import is_held, waits_for_handover
+from consensus.queries.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.endings import list_awaited
 from consensus.queries.writers import awaits_end_of
 from consensus.store.state import State
@@ -93,6 +93,7 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
         task
         for task in turnover.candidates
         if not (is_held(state, app, task, available) or waits_for_handover(state, app, task))
+        and not awaits_migration(state, app, task)
     ]
     # Where the successor can only start after the old task, one replica has to be missing for a while.
     to_end = max(0, max(1, limits.unavailable) + available - replica_set.replicas)

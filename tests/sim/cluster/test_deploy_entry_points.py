@@ -230,11 +230,12 @@ class Fault:
             (await client.put(f"/api/stacks/{self.shop.name}", json=body)).raise_for_status()
 
     async def kill_leader(self):
-        # A migration that is lost with its node rightly starts again on another one.
         async with self.shop.cluster.async_client(self.shop.node.number) as client:
             path = f"/api/apps/migrate?namespace={self.shop.name}"
-            while (app := (await client.get(path)).json()["data"])["deployment_id"] or app["status"] != "completed":  # noqa: ASYNC110
-                await trio.sleep(0.5)
+            while not any(  # noqa: ASYNC110
+                each["status"] == "running" for each in (await client.get(path)).json()["data"]["containers"]
+            ):
+                await trio.sleep(0.1)
         await self.shop.node.kill_in_loop()
         await trio.sleep(20)
         self.shop.node.start_in_loop()

@@ -1,0 +1,39 @@
+"""Migrations whose node is lost or drained. They get no successor, because it would repeat work that may be done."""
+
+from __future__ import annotations
+
+from consensus.log.features import STACK_DEPLOYS
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.node import Node, NodeStatus
+from consensus.model.task import Task, TaskState
+from consensus.queries.stack_deploys import is_migration
+from consensus.queries.volume_groups import list_task_groups
+from consensus.store.state import State
+
+
+def must_stay(state: State, app: App, task: Task) -> bool:
+    """Return whether the task is a stack's migration that may have started, and that no user has replaced.
+
+    One that mounts a volume with copies follows that volume, since other services wait for its failover or move.
+    """
+    if state.feature_level < STACK_DEPLOYS or STACK_LABEL not in app.spec.labels or app.spec.is_global:
+        return False
+    is_current = task.wanted and not task.run and task.generation == app.generation
+    if not (is_current and task.status.state >= TaskState.PREPARING and state.is_live(app, task.revision)):
+        return False
+    return is_migration(state, app) and not any(group.mirrors for group in list_task_groups(state, task))
+
+
+def is_unfinished(state: State, app: App, task: Task) -> bool:
+    """Return whether the task is such a migration, and has not reported its end."""
+    return not task.status.state.terminal and must_stay(state, app, task)
+
+
+def find_lost_node(state: State, app: App) -> Node | None:
+    """Return the lost node on which the app's migration was running; None if there is none."""
+    for task in state.list_app_tasks(app.name):
+        node = state.nodes.get(task.node_id or "")
+        if node is not None and node.status is NodeStatus.LOST and is_unfinished(state, app, task):
+            return node
+    return None
