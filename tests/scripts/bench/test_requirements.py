@@ -11,7 +11,8 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 WITHOUT_PEERS = {
-    *("catch_up", "learners", "placing", "scheduler", "standby", "state_maps", "tenants", "time_to_serve", "write_cpu"),
+    *("catch_up", "learners", "placing", "scheduler", "stack_deploy", "standby", "state_maps", "tenants"),
+    *("time_to_serve", "write_cpu"),
     # Other benchmarks start these.
     *("bare_endpoint", "http_load", "member", "timed_daemon"),
 }

@@ -90,7 +90,7 @@ function Stack({ name, tab, number }) {
       <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
     <//>
   `;
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${["survival", "history"].includes(tab) ? ["stack", tab, name] : tab ? undefined : ["stack", "info", name]}>
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${!tab || ["survival", "history"].includes(tab) ? ["stack", tab || "info", name] : undefined}>
     <${Problem} error=${error} />
     <${Tab} stack=${stack} tab=${tab} number=${number} />
   <//>`;

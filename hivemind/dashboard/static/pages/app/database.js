@@ -126,7 +126,7 @@ function Restore({ database, ranges }) {
     command=${["database", "restore", name, "--to", time || "TIME", ...flags, ...inNamespace(namespace)]}>
     ${field("point", "Restore to", { type: "choice", options: POINTS })}
     ${!isLatest && field("time", "Time", { type: "datetime-local", required: true, more: { step: 1 }, hint: `In the time zone of this browser.${time && ` That is ${time.replace("T", " ").replace("Z", " UTC")}.`}` })}
-    ${histories.size > 1 && field("history", "History", { type: "choice", options: [["", "That of the newest real data"], ...histories] })}
+    ${histories.size > 1 && field("history", "History", { type: "choice", options: [["", "Newest real data"], ...histories] })}
     ${field("place", "Restore into", { type: "choice", options: PLACES })}
     ${!replace && field("name", "Name of the new app", { hint: `Leave empty for ${name}-restored.` })}
     ${time && html`<${RestorePlan} key=${JSON.stringify(body)} database=${database} body=${body} />`}
