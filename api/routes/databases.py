@@ -91,7 +91,7 @@ class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         to: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then.
             ``latest`` is the end of the archive.
-        history: that of a range; by default the one with the newest real data, and not that of a new, empty database.
+        history: a range's `history`; by default the one with the newest real data, not a new, empty database's.
         node: gets the data if the database's node is lost; by default any.
         replace: whether the live database gets that data. By default a new app and a new volume get it.
         new_name: of these two; by default the database's with ``-restored``.

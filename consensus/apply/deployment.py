@@ -439,7 +439,7 @@ def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -
 
 
 def abort(draft: Draft, deployment_id: str, reason: str) -> AnyOutcome:
-    """Roll a deployment back. That of a migration on a lost node only ends, or the old version would run again."""
+    """Roll a deployment back. For a migration on a lost node it only ends, or the old version would run again."""
     deployment = draft.state.deployments.get(deployment_id)
     app = None if deployment is None or not deployment.status.active else draft.state.apps.get(deployment.app)
     if not (deployment and app and find_lost_node(draft.state, app)) or _refuse_promotion(draft, deployment):

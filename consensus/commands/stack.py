@@ -35,7 +35,7 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
         applied: what the batch has done.
         aborts: the rollouts to roll back.
         failures, warnings: added to those of the deploy.
-        message: replaces that of the deploy, unless it is empty.
+        message: replaces the deploy's message, unless it is empty.
     """
 
     stack: str

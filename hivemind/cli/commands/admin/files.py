@@ -157,7 +157,7 @@ def recover(data_dir: Path, yes: bool) -> None:
 def inspect(path: Path, output: str) -> None:
     """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents.
 
-    The date of a backup is that of the last change in it.
+    A backup's date is the time of the last change in it.
     """
     from hivemind.recovery import backup_file
 

@@ -175,7 +175,9 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
     metavar="TIME",
     help='latest, or a time such as "2026-03-01 14:02", which is local unless it ends in Z or an offset.',
 )
-@click.option("--history", metavar="ID", help="History from `database info` (default: that of the newest real data).")
+@click.option(
+    "--history", metavar="ID", help="History from `database info` (default: the one with the newest real data)."
+)
 @click.option("--node", help="Node for the data if the database's node is lost (default: any).")
 @click.option("--replace", "replaces", is_flag=True, help="Give the data to the live database, which restarts.")
 @click.option("--name", "new_name", help="Name of the new app and its volume (default: NAME-restored).")
@@ -251,7 +253,7 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
     """Convert a database for a later major version.
 
     A check comes first, and lists what the upgrade drops. The app is then stopped while its data is dumped and loaded.
-    If the new version does not start, the upgrade is rolled back. Later, `database undo` goes back.
+    If the new version does not start, the upgrade is rolled back. Later, `database undo` reverts it.
     """
     if cancel and (image is not None or check):
         raise click.UsageError("--cancel: expected neither --image nor --check with it")

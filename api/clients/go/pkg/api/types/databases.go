@@ -103,7 +103,7 @@ type DatabaseRestore struct {
 	Schedule string `json:"schedule,omitempty"`
 	// DryRun: only check that the time can be restored.
 	DryRun bool `json:"dry_run,omitempty"`
-	// History: that of a range; by default the one with the newest real data, and not that of a new, empty database.
+	// History: a range's History; by default the one with the newest real data, not a new, empty database's.
 	History string `json:"history,omitempty"`
 	// Node: gets the data if the database's node is lost; by default any.
 	Node string `json:"node,omitempty"`
