@@ -7,12 +7,13 @@ import os
 import re
 import secrets
 import shutil
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 from unittest.mock import patch
 
 import yaml
@@ -161,10 +162,17 @@ class Hivemind(Platform):
         else:
             self._deploy(type(application))
 
+    def get(self, path: str, **query: str) -> Any:
+        """The daemons have the default rate limit, which long waits reach."""
+        with self.cluster.client(1, timeout_s=WAIT_S) as client:
+            while (response := client.get(f"/api{path}", params=query | {"consistent": "true"})).status_code == 429:
+                time.sleep(float(response.headers["Retry-After"]))
+        assert response.is_success, response.text
+        return response.json()["data"]
+
     def wait_until_healthy(self) -> None:
         def list_problems() -> list[object]:
-            stacks = self.cluster.get(1, "/stacks", consistent="true")["stacks"]
-            alerts = self.cluster.get(1, "/alerts")["alerts"]
+            stacks, alerts = self.get("/stacks")["stacks"], self.get("/alerts")["alerts"]
             return [stack for stack in stacks if stack["status"] != "running"] + [
                 alert for alert in alerts if alert["severity"] == "critical"
             ]

@@ -51,13 +51,7 @@ class Stack:
         return self.platform.run(*arguments, "-n", self.name)
 
     def get(self, path):
-        """The daemons have the default rate limit, which long waits reach."""
-        query = {"namespace": self.name, "consistent": "true"}
-        with self.cluster.client(1, timeout_s=WAIT_S) as client:
-            while (response := client.get(f"/api{path}", params=query)).status_code == 429:
-                time.sleep(float(response.headers["Retry-After"]))
-        assert response.is_success, response.text
-        return response.json()["data"]
+        return self.platform.get(path, namespace=self.name)
 
     def ask(self, statement):
         psql = 'psql -XAt -v ON_ERROR_STOP=1 -U "$POSTGRES_USER" -d "$POSTGRES_DB" -c "$0"'
