@@ -25,6 +25,7 @@ from consensus.queries.databases import (
     find_server_task,
     find_stream,
     list_volume_databases,
+    may_commit_alone,
     may_confirm,
 )
 from consensus.queries.volume_groups import count_database_copies, count_pool_hosts, make_default_policy
@@ -139,8 +140,10 @@ def confirm_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
     stream = None if database is None else find_stream(draft.state, database)
     if database is None or stream is None or stream.id != command.stream:
         return conflict("the stream has ended meanwhile")
+    if any(may_commit_alone(draft.state, database, task) for task in draft.state.list_app_tasks(database.app)):
+        return conflict("a replica without `database` may commit without the stream")
     if not may_confirm(draft.state, database):
-        return conflict("another replica, or one without `database`, may commit without the stream")
+        return conflict("a replica whose settings were not checked may commit without the stream")
     draft.put(replace(database, stream=replace(stream, is_confirmed=True)))
     alert.resolve_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
     return Done()
