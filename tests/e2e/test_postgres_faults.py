@@ -213,7 +213,10 @@ def test_random_seconds_come_back_also_in_a_new_cluster(tmp_path: Path) -> None:
         objects = read_bucket(store)
 
     assert not any(b"xxxxxxxxxxxxxxxx" in data for data in objects.values())
-    with open_postgres_site(tmp_path / "new", *MAJORS) as site, serve_s3(site.cluster.lab.place.observer) as store:
+    with (
+        open_postgres_site(tmp_path / "new", *MAJORS) as site,
+        serve_s3(site.cluster.lab.place.observer, keeps_objects=True) as store,
+    ):
         write_bucket(store, objects)
         successors = {}
         for major, (lost, _) in zip(MAJORS, pairs, strict=True):

@@ -88,7 +88,10 @@ def test_the_manual_is_followed(tmp_path: Path) -> None:
         walk.wait_range(is_present=True, until_s=time.time())
 
     # All stores of this process have the same objects.
-    with open_postgres_site(tmp_path / "new", 15, 18) as site, serve_s3(site.cluster.lab.place.observer) as store:
+    with (
+        open_postgres_site(tmp_path / "new", 15, 18) as site,
+        serve_s3(site.cluster.lab.place.observer, keeps_objects=True) as store,
+    ):
         walk = Walk(site, tmp_path / "new-home", store)
         walk.follow("postgres", "The examples use", "```console", _FILES)
         walk.follow("postgres-recovery", "## Disaster recovery")

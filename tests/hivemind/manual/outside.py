@@ -132,8 +132,11 @@ def _with(images: Mapping[str, str], text: str) -> str:
 
 
 @contextmanager
-def serve_s3(address: str = "127.0.0.1") -> Iterator[str]:
-    """Serve a store with the bucket `backups` at an address of this machine, and yield its URL."""
+def serve_s3(address: str = "127.0.0.1", *, keeps_objects: bool = False) -> Iterator[str]:
+    """Serve a store with the bucket `backups` at an address of this machine, and yield its URL.
+
+    All of a process's servers share their objects, so the bucket is emptied unless `keeps_objects` is set.
+    """
     import boto3
     from moto.server import ThreadedMotoServer
 
@@ -143,6 +146,8 @@ def serve_s3(address: str = "127.0.0.1") -> Iterator[str]:
     host, port = server.get_host_and_port()
     url = f"http://{host}:{port}"
     login = {"aws_access_key_id": "id", "aws_secret_access_key": "secret"}
-    boto3.client("s3", endpoint_url=url, region_name="us-east-1", **login).create_bucket(Bucket="backups")
+    bucket = boto3.resource("s3", endpoint_url=url, region_name="us-east-1", **login).create_bucket(Bucket="backups")
+    if not keeps_objects:
+        bucket.objects.delete()
     yield url
     server.stop()
