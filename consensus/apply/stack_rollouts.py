@@ -110,7 +110,7 @@ def _list_migrations(state: State, stack: str) -> Iterator[str]:
         elif is_migration(state, app) and any(
             task.node_id is not None and not has_ended(task) for task in list_replicas(state, app)
         ):
-            yield f"the migration {name} (`hivemind stop {stack}/{name}` ends it)"
+            yield f"the migration {name} (`hivemind stop {name} -n {stack}` ends it)"
     for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
         if not job.spec.schedule and any(not run.status.finished for run in state.list_runs(job.name)):
             yield f"the job {short(job.name)}"

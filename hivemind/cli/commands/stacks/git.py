@@ -238,8 +238,8 @@ def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
     if not detach:
         stack, run_id = session.namespace, answer["run_id"]
         with explain_interrupt(
-            f"Stopped watching. Run {run_id} continues: `hivemind pipeline logs {stack}/{stack} {run_id} --follow`"
-            f" resumes watching. `hivemind pipeline cancel {stack}/{stack} {run_id}` cancels the run, and"
+            f"Stopped watching. Run {run_id} continues: `hivemind pipeline logs {stack} {run_id} -n {stack} --follow`"
+            f" resumes watching. `hivemind pipeline cancel {stack} {run_id} -n {stack}` cancels the run, and"
             f" `hivemind stack cancel {stack}` a deploy that it has submitted."
         ):
             follow_run(session, answer["name"], run_id, to_stderr=session.output != "table")
