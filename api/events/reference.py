@@ -145,7 +145,7 @@ class VolumeFailoverEvent(VolumeEvent, frozen=True, kw_only=True):
     lag_s: float | None
     most_lost_s: float | None
     ordered: bool
-    lossless_databases: list[str] = []
+    lossless_databases: list[str] | UnsetType = UNSET
 
 
 class KeptCopyEvent(VolumeEvent, frozen=True, kw_only=True):
