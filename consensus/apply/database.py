@@ -143,7 +143,7 @@ def confirm_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
     if any(may_commit_alone(draft.state, database, task) for task in draft.state.list_app_tasks(database.app)):
         return conflict("a replica without `database` may commit without the stream")
     if not may_confirm(draft.state, database):
-        return conflict("a replica whose settings were not checked may commit without the stream")
+        return conflict("another replica, whose settings were not checked, may commit without the stream")
     draft.put(replace(database, stream=replace(stream, is_confirmed=True)))
     alert.resolve_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
     return Done()
