@@ -26,6 +26,7 @@ from consensus.commands import (
 )
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import SCHEDULED_SERVICES
+from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
 from consensus.model.job import Job
 from consensus.model.namespace import in_url
@@ -175,7 +176,7 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
     if command.scheduled_at_s <= job.scheduled_until_s or job.spec.suspended or explain_hold(draft.state, job):
         return Done()
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
-    stop = explain_stop(draft.state, "job", job.name, draft.time_s)
+    stop = REHEARSAL if draft.state.is_rehearsal else explain_stop(draft.state, "job", job.name, draft.time_s)
     skipped = command.skip or stop or _make_way(draft, job) or _no_room(draft, job)
     if skipped:
         at = format_utc(command.scheduled_at_s)

@@ -23,6 +23,7 @@ from consensus.commands import (
 from consensus.log.features import OWNERS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
+from consensus.model.cluster import REHEARSAL
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access, is_delegated
@@ -103,6 +104,8 @@ def runs_of(state: State, pipeline: str) -> list[PipelineRun]:
 
 def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None = None) -> RunStarted | Refusal:
     """Add a run. Users hear at once if no node can execute it; a push or a schedule waits for one."""
+    if draft.state.is_rehearsal:
+        return conflict(f"pipelines are suspended: {REHEARSAL}")
     if draft.state.is_suspended(pipeline.namespace):
         return conflict(f"the tenant of namespace {pipeline.namespace!r} is suspended")
     missing = obstacle(draft.state, pipeline.namespace) if reason in BY_USERS else ""

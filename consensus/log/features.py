@@ -586,6 +586,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BindVolume, "moved"): 4,
     (Cluster, "earlier_ids"): 4,
     (Cluster, "unguarded"): 4,
+    (Cluster, "rehearsal"): 6,
     (Pipeline, "author_rights"): 4,
     (PipelineBuild, "submodules"): 4,
     (PipelineBuild, "lfs"): 4,

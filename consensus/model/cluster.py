@@ -6,6 +6,9 @@ from msgspec import Struct, field
 
 from consensus.model.network import Network
 
+REHEARSAL = "this cluster is a restore rehearsal"
+"""The reason given for everything that a rehearsal suspends."""
+
 
 class CaLink(Struct, frozen=True, kw_only=True):
     """An earlier CA, and its certificate for the key of its successor, by which its clients accept the successor."""
@@ -60,6 +63,8 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
         unguarded: by name, the creation time of the apps and jobs that an older version may have run without their
             guards, and that may go on so (consensus/queries/isolation_needs.py).
+        rehearsal: whether the cluster was restored only as a test. The original still runs, so this one must not
+            change anything outside itself.
     """
 
     id: str
@@ -78,6 +83,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     earlier_ids: tuple[str, ...] = ()
     unguarded: dict[str, float] = field(default_factory=dict)
     ca_rotation: CaRotation | None = None
+    rehearsal: bool = False
 
     @property
     def ca_step(self) -> int:

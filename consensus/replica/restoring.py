@@ -25,7 +25,7 @@ from consensus.replica.snapshot import KEYED_TABLES, Image
 RENEWED = (
     *("id", "epoch", "created_at_s", "feature_level", "ca_certificate_pem", "ca_key_sealed", "ca_rotation"),
     *("token_key_sealed", "previous_token_key_sealed", "previous_token_key_until_s", "token_key_since_s"),
-    *("join_secret_hash", "join_secret_sealed"),
+    *("join_secret_hash", "join_secret_sealed", "rehearsal"),
 )
 """The fields of the cluster's row that are the new cluster's own. All others are settings, and come from the backup."""
 

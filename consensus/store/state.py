@@ -242,6 +242,10 @@ class State(Struct, frozen=True, kw_only=True):
         """The feature level that all nodes support."""
         return 1 if self.cluster is None else self.cluster.feature_level
 
+    @property
+    def is_rehearsal(self) -> bool:
+        return self.cluster is not None and self.cluster.rehearsal
+
     def find(self, lookup: lookups.Lookup[K], *terms: Hashable) -> list[K]:
         """Return the sorted keys of the rows that have any of `terms`."""
         index = self.found_by.get(lookup.name, EMPTY)

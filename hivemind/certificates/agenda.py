@@ -98,6 +98,8 @@ def source_of(domain: str, settings: DomainSettings) -> Source:
 
 
 def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: float, now_s: float) -> float:
+    if state.is_rehearsal and source_of(short(row.name), settings) != "cluster":
+        return _NEVER
     failure = row.failure
     if failure is not None and changed_s <= failure.at_s <= now_s + _AHEAD_S:
         return failure.retry_at_s

@@ -121,9 +121,9 @@ class CloudParts:
     def list_parts(self) -> list[Part]:
         return [
             Part("cloud-prices", self._drivers.run),
-            Part("cloud-machines", self._machines.run),
-            Part("node-pools", self._pools.run),
-            Part("cloud-addresses", self._addresses.run),
+            Part("cloud-machines", self._machines.run, outbound=True),
+            Part("node-pools", self._pools.run, outbound=True),
+            Part("cloud-addresses", self._addresses.run, outbound=True),
             Part("cloud-address-links", self._links.run),
         ]
 

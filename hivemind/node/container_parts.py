@@ -225,7 +225,7 @@ class ContainerParts:
             Part("pool-moves", self.pool_moves.run),
             Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
-            Part("backup-targets", self._target_watch.run),
+            Part("backup-targets", self._target_watch.run, outbound=True),
             Part("volume-copies", self.mirrors.run),
             Part("databases", self.databases.run),
             Part("copy-watch", self.copy_watch.run),

@@ -10,6 +10,7 @@ from functools import partial
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.clock import CLOCK
 from consensus.raft.errors import describe_rejoin
@@ -85,7 +86,7 @@ class Daemon:
         supervisor = Supervisor(nursery, parts.cluster.failures, safe_mode=config.safe_mode)
         await supervisor.start([Part("known-peers", parts.cluster.known_peers.run, optional=False)])
         await self._start_essentials(parts, nursery)
-        await supervisor.start([*self._list_lifecycle_parts(parts), *parts.list_parts()])
+        await supervisor.start([*self._list_lifecycle_parts(parts), *map(self._guard_outbound, parts.list_parts())])
         await supervisor.start(await parts.api.prepare())
         # After a restart, the replica has the state of an earlier time. Without a leader, it is the best there is.
         with trio.move_on_after(config.leader_wait_s), contained("the key of the secrets"):
@@ -128,6 +129,17 @@ class Daemon:
             Part("gossip-join", meet, optional=False),
             self._make_vital("presence", announce),
         ]
+
+    def _guard_outbound(self, part: Part) -> Part:
+        """Keep an outbound part from running in a rehearsal. A new node learns of that only with its first state."""
+        fsm = self.core.fsm
+
+        async def run_unless_rehearsal() -> None:
+            await fsm.watch.wait_until(lambda: fsm.state.cluster)
+            if not fsm.state.is_rehearsal:
+                await part.run()
+
+        return replace(part, run=run_unless_rehearsal) if part.outbound else part
 
     def _make_vital(self, name: str, run: Callable[[], Awaitable[None]]) -> Part:
         """Make a part that ends the daemon on purpose by a StartupError, as when the cluster refuses this node."""

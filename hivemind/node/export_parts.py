@@ -94,9 +94,9 @@ class ExportParts:
     def list_parts(self) -> list[Part]:
         return [
             Part("metrics-port", self._metrics.run),
-            Part("notifications", self._alerts.run),
-            Part("log-export", partial(self._export, self._logs.run)),
-            Part("trace-export", partial(self._export, self._tracing.export.run)),
+            Part("notifications", self._alerts.run, outbound=True),
+            Part("log-export", partial(self._export, self._logs.run), outbound=True),
+            Part("trace-export", partial(self._export, self._tracing.export.run), outbound=True),
         ]
 
     async def _export(self, run: Callable[[], Awaitable[None]]) -> None:

@@ -197,7 +197,7 @@ class Parts:
             Part("orchestrator", self.orchestrator.run),
             Part("stack-deploys", self._deploy_driver.run),
             Part("volume-groups", self._keep_volumes, optional=False),
-            Part("image-updates", self._image_watcher.run),
+            Part("image-updates", self._image_watcher.run, outbound=True),
             Part("owners", self._owner_watcher.run),
             Part("reference-alerts", self._reference_watcher.run),
             Part("reboots", self._reboots.run),

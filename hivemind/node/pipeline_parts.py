@@ -49,7 +49,10 @@ class PipelineParts:
         core.nodes.serve(POLL_ONCE, self._poller.poll_once)
 
     def list_parts(self) -> list[Part]:
-        return [Part("pipelines", self._runner.run), Part("pipeline-polling", self._poller.run)]
+        return [
+            Part("pipelines", self._runner.run, outbound=True),
+            Part("pipeline-polling", self._poller.run, outbound=True),
+        ]
 
 
 def _tools(

@@ -21,11 +21,13 @@ class Part(Struct, frozen=True):
         run: does the work, and must be able to run again after an error at any point. If it has a `task_status`
             parameter, the next part starts only after this one has reported its start, or has failed.
         optional: whether safe mode leaves the part out.
+        outbound: whether it acts outside the cluster, so that a restore rehearsal leaves it out.
     """
 
     name: str
     run: Callable[..., Awaitable[object]]
     optional: bool = True
+    outbound: bool = False
 
 
 class Supervisor:
