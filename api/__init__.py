@@ -11,6 +11,7 @@ http/        HTTP without Hivemind's nouns
 interfaces/  what the API needs from parts of the daemon that live in `hivemind`, as protocols
 openapi/     generates the OpenAPI 3.1 document from the route table and its types
 resources/   how routes and nouns are declared, and how their rows are named and listed
+restores/    the objects of stacks on their way into recovery points and back
 routes/      the routes, a file per noun
 site/        the paths outside of ``/api``
 specs/       checks and completes the specs of apps and jobs, and warns about them

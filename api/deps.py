@@ -17,7 +17,7 @@ from api.interfaces.tracing import NoTracer, Tracer
 from api.interfaces.upkeep import ClusterUpkeep
 from consensus import clock
 from consensus.model.app_spec import AppSpec
-from consensus.model.certificate import IssuedCertificate
+from consensus.model.certificate import IssuedCertificate, PemBundle
 from consensus.model.image import ImageFound
 from consensus.model.secret import DataKey, SealedValue
 from consensus.outcomes import Refusal
@@ -205,6 +205,10 @@ class CertificateUploads(Protocol):
         Raises:
             CertificateRefused: it is damaged, has expired, or the private key is another one's.
         """
+        ...
+
+    def open(self, state: State, issued: IssuedCertificate) -> PemBundle:
+        """Return the certificate with its private key, for a backup. Raises CertificateUnavailable."""
         ...
 
 

@@ -7,10 +7,11 @@ from collections.abc import Callable
 import trio
 
 from api.deps import CertificateRefused
-from consensus.model.certificate import IssuedCertificate
+from consensus.model.certificate import IssuedCertificate, PemBundle
 from consensus.model.secret import DataKey
+from consensus.store.state import State
 from hivemind.certificates import pem
-from hivemind.certificates.store import bound_to
+from hivemind.certificates.store import bound_to, opened
 from hivemind.credentials.data_keys import DataKeys
 
 
@@ -32,6 +33,9 @@ class Uploads:
         except pem.Unusable as error:
             raise CertificateRefused(str(error)) from None
         return sealed(self._keys, found)
+
+    def open(self, state: State, issued: IssuedCertificate) -> PemBundle:
+        return opened(self._keys, state, issued)
 
 
 def sealed(keys: DataKeys, found: pem.ReadCertificate) -> tuple[IssuedCertificate, DataKey]:

@@ -1,0 +1,95 @@
+"""Collects all contents of a namespace for a recovery point, with its secrets in plain text."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Protocol, TypeVar
+
+from msgspec.structs import replace
+from nacl.exceptions import CryptoError
+
+from api.deps import CertificateUploads, SecretValues
+from api.restores.objects import collect_objects, map_rows
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.certificate import CertificateUnavailable
+from consensus.model.secret import Secret, SecretUnavailable
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
+from consensus.model.versions import Versioned, version_id
+from consensus.queries.authors import find_author_rights
+from consensus.queries.data_uses import list_data_mounts
+from consensus.store.state import State
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class Keys(Protocol):
+    """The parts of `Deps` that decrypt."""
+
+    @property
+    def secret_values(self) -> SecretValues: ...
+
+    @property
+    def certificates(self) -> CertificateUploads: ...
+
+    @property
+    def unseal(self) -> Callable[[bytes], bytes]: ...
+
+
+def collect_contents(
+    keys: Keys, state: State, namespace: str, objects: ReplacedObjects | None = None, *, is_strict: bool = True
+) -> StackContents:
+    """Return the contents of a namespace. `objects`, such as a checkpoint's, take the place of the present ones.
+
+    Raises:
+        SecretUnavailable: this node cannot decrypt a value. Without `is_strict`, it is listed in `omitted` instead.
+    """
+    contents = collect_objects(state, namespace, objects)
+    omitted = list(contents.omitted)
+
+    def save_all(noun: str, rows: Mapping[str, R], save: Callable[[str, R], T]) -> dict[str, T]:
+        saved = {}
+        for name, row in rows.items():
+            try:
+                saved[name] = save(name, row)
+            except (SecretUnavailable, CertificateUnavailable, CryptoError) as error:
+                if is_strict:
+                    raise SecretUnavailable(f"{noun} {name} cannot be decrypted: {error}") from error
+                omitted.append(f"{noun} {name}")
+        return saved
+
+    def save_data(table: str, name: str, row: Versioned) -> SavedData:
+        mounts = (mount for spec in contents.workloads for mount in list_data_mounts(spec, table))
+        used = {mount.used_version for mount in mounts if mount.name == name}
+        is_files = (table, name) == ("secrets", STACK_LABEL)
+        newest = (
+            objects.files_version if objects and is_files and objects.files_version in row.versions else row.version
+        )
+        return _save_data(keys, state, row, [*sorted(used.intersection(row.versions) - {newest}), newest])
+
+    rows = partial(map_rows, state, namespace=namespace)
+    issued = {name: row.issued for name, row in rows("certificates").items() if row.source == "uploaded" and row.issued}
+    options = {name: row.mount_options_sealed for name, row in rows("volumes").items() if row.mount_options_sealed}
+    return replace(
+        contents,
+        secrets=save_all("secret", rows("secrets"), partial(save_data, "secrets")),
+        configs=save_all("config file", rows("config_files"), partial(save_data, "config_files")),
+        certificates=save_all("certificate", issued, lambda _, each: keys.certificates.open(state, each)),
+        mount_options=save_all("the password of volume", options, lambda _, each: keys.unseal(each).decode()),
+        omitted=tuple(omitted),
+    )
+
+
+def read_value(keys: Keys, state: State, row: Versioned, number: int) -> bytes:
+    """Return a version of a secret or config file. Raises SecretUnavailable."""
+    if isinstance(row, Secret):
+        return keys.secret_values.open(state, row.name, number)
+    return state.config_versions[version_id(row.name, number)].content
+
+
+def _save_data(keys: Keys, state: State, row: Versioned, numbers: list[int]) -> SavedData:
+    versions = (SavedVersion(n, read_value(keys, state, row, n), find_author_rights(state, row, n)) for n in numbers)
+    saved = SavedData(versions=tuple(versions), description=row.description, labels=row.labels)
+    return replace(saved, type=row.type, host=row.host, username=row.username) if isinstance(row, Secret) else saved

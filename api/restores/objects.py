@@ -1,0 +1,109 @@
+"""Collects the objects of a namespace for a recovery point. Pure: `contents` adds the confidential ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from consensus.apply.naming import as_written
+from consensus.model.anonymous_volume import SlotVolumes
+from consensus.model.app_spec import HOOK_LABEL
+from consensus.model.cluster_image import ClusterImage
+from consensus.model.image_pin import images_of
+from consensus.model.namespace import short
+from consensus.model.service import Service
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_contents import StackContents
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+T = TypeVar("T")
+
+
+def map_rows(state: State, table: str, namespace: str) -> dict[str, Any]:
+    """Return the rows of a namespace by their bare names."""
+    return {short(key): getattr(state, table)[key] for key in list_keys(state, table, namespace)}
+
+
+def collect_objects(state: State, namespace: str, objects: ReplacedObjects | None = None) -> StackContents:
+    """Return the contents without their confidential fields. `objects` take the place of the present ones."""
+    objects = objects or ReplacedObjects()
+    apps, jobs = (
+        {name: row for name, row in map_rows(state, table, namespace).items() if HOOK_LABEL not in row.spec.labels}
+        for table in ("apps", "jobs")
+    )
+    contents = StackContents(
+        namespace=namespace,
+        apps=_overlay({name: as_written(state, app.spec, pins=True) for name, app in apps.items()}, objects.apps),
+        jobs=_overlay({name: as_written(state, job.spec) for name, job in jobs.items()}, objects.jobs),
+        policies=_overlay(map_rows(state, "network_policies", namespace), objects.policies),
+    )
+    keys = {name: app.name for name, app in apps.items() if name in contents.apps}
+    mounted = {mount.name for spec in contents.workloads for mount in spec.all_volumes}
+    volumes = {
+        name: row
+        for name, row in map_rows(state, "volumes", namespace).items()
+        if not row.snapshot and (row.type != "folder" or name in mounted)
+    }
+    policies = _select(state.volume_policies, {name: row.name for name, row in volumes.items()})
+    contents = replace(
+        contents,
+        volumes={
+            name: replace(row, name=name, access=None, cloned_from=None, restored_line="")
+            for name, row in volumes.items()
+        },
+        volume_policies={name: replace(row, volume=name) for name, row in policies.items()},
+        services=dict(_list_services(state, namespace)),
+        anonymous_volumes={
+            name: {key: _shorten(slot) for key, slot in row.slots.items()}
+            for name, row in _select(state.app_volumes, keys).items()
+        },
+        databases={
+            name: replace(row.data, volume=short(row.data.volume))
+            for name, row in _select(state.databases, keys).items()
+            if row.data is not None
+        },
+        stopped={name: row.replicas for name, row in _select(state.stopped_apps, keys).items()},
+        pages={name: apps[name].pages for name in keys if apps[name].pages},
+        omitted=list_omitted(state, namespace),
+    )
+    return replace(contents, images=tuple(_list_images(state, contents)))
+
+
+def list_omitted(state: State, namespace: str) -> tuple[str, ...]:
+    """Return the objects that act outside the cluster for their owner, and so belong to the cluster's state."""
+    nouns = {"pipelines": "pipeline", "backup_schedules": "backup schedule"}
+    return tuple(f"{noun} {short(key)}" for table, noun in nouns.items() for key in list_keys(state, table, namespace))
+
+
+def _select(rows: Mapping[str, T], keys: Mapping[str, str]) -> dict[str, T]:
+    return {name: rows[key] for name, key in keys.items() if key in rows}
+
+
+def _overlay(present: Mapping[str, T], other: Mapping[str, T | None]) -> dict[str, T]:
+    return {name: row for name, row in {**present, **other}.items() if row is not None}
+
+
+def _shorten(slot: SlotVolumes) -> SlotVolumes:
+    used, unused = (tuple(replace(each, volume=short(each.volume)) for each in of) for of in (slot.used, slot.unused))
+    return replace(slot, used=used, unused=unused)
+
+
+def _list_services(state: State, namespace: str) -> Iterator[tuple[str, Service]]:
+    for name, row in map_rows(state, "services", namespace).items():
+        weights = {short(app): weight for app, weight in row.weights.items()}
+        saved = replace(row, name=name, created_at_s=0.0, virtual_ip="", weights=weights)
+        if saved != Service(name=name, namespace=namespace, created_at_s=0.0):
+            yield name, saved
+
+
+def _list_images(state: State, contents: StackContents) -> Iterator[ClusterImage]:
+    names = [image for spec in contents.workloads for image in images_of(spec)]
+    names += (volume.image for volume in contents.volumes.values() if volume.type == "folder")
+    used = {held.digest for name in names if (held := state.find_held_image(name, contents.namespace))}
+    for key in list_keys(state, "cluster_images", contents.namespace):
+        row = state.cluster_images[key]
+        if versions := [each for each in row.versions if each.digest in used]:
+            yield replace(row, digest=row.digest if row.digest in used else "", versions=versions)
