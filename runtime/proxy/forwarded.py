@@ -16,6 +16,12 @@ _NAMES = (
     "forwarded",
 )
 _OF_PROXIES = quoted(f"(?i)^({'|'.join(_NAMES).replace('-', '[-_]')})$")
+MAX_HOPS = 16
+"""The longest chain of trusted proxies. HAProxy's rules have no loops."""
+_ENDS = ("^, |, $", "")
+_BRACKETS = (r"\[([0-9a-fA-F:.]+)\](:[0-9]+)?", r"\1")
+_MAPPED = (r"(?i)(^|[, ])::ffff:([0-9]+\.)", r"\1\2")
+_ADDRESS = quoted(r"^(([0-9]{1,3}\.){3}[0-9]{1,3}(:[0-9]{1,5})?|[0-9a-fA-F]{0,4}:[0-9a-fA-F:.]+)$")
 
 
 def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
@@ -32,15 +38,39 @@ def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
             yield f"http-request add-header {name} {value}"
         yield f"http-request set-header X-Forwarded-Port {given_port} if {{ req.hdr(host) -m sub : }} {names_port}"
         return
-    yield "acl names_client req.hdr(x-forwarded-for) -m found"
     yield "http-request set-var(txn.secure) bool(true) if { req.hdr(x-forwarded-proto) -i https }"
-    yield "http-request set-header X-Forwarded-For '%[req.fhdr(x-forwarded-for)], %[src]' if names_client"
-    yield "http-request set-src req.hdr_ip(x-forwarded-for,-2) if names_client"
+    yield from _find_client()
     yield from (_set_default(name, value) for name, value in values.items())
     yield _set_default("X-Forwarded-Port", given_port, names_port)
     yield _set_default("X-Forwarded-Port", "443", "{ req.hdr(x-forwarded-proto) -i https wss }")
     yield _set_default("X-Forwarded-Port", usual_port)
     yield from (f"http-request set-header {name} {value}" for name, value in own.items())
+
+
+def _find_client() -> Iterator[str]:
+    """Append the peer to `X-Forwarded-For`, and make the rightmost untrusted address in it the request's source.
+
+    As with nginx's `real_ip_recursive`, an entry that is no address ends the search at the proxy that wrote it.
+    """
+    searching = "{ var(req.hops) -m found }"
+    yield "http-request set-var(req.hops) req.fhdr(x-forwarded-for)"
+    # Some proxies add a header line of their own instead of extending the list.
+    joined = _replace("req.hdrs", (r"(?i)(?:x-forwarded-for: ([^\r]*)|[^\r]*)\r\n", r"\1,"), ("[, ]+", ", "), _ENDS)
+    yield f"http-request set-var(req.hops) {joined} if {{ req.fhdr_cnt(x-forwarded-for) gt 1 }}"
+    yield "http-request unset-var(req.hops) if { var(req.hops) -m len 0 }"
+    yield "http-request del-header X-Forwarded-For"
+    yield f"http-request add-header X-Forwarded-For '%[var(req.hops)], %[src]' if {searching}"
+    yield f"http-request set-var(req.hops) {_replace('var(req.hops)', _BRACKETS, _MAPPED)} if {searching}"
+    for number in range(1, MAX_HOPS + 1):
+        hop = quoted(f'var(req.hops),word(-{number},", ")')
+        # HAProxy alone would read the host name 10.0.0.1.example.com as an address.
+        is_address = f"{{ {hop} -m reg {_ADDRESS} }} {{ {hop} -m ip 0.0.0.0/0 ::/0 }}"
+        yield f"http-request unset-var(req.hops) unless {searching} from_proxy {is_address}"
+        yield f"http-request set-src {hop}"
+
+
+def _replace(sample: str, *replacements: tuple[str, str]) -> str:
+    return quoted(sample + "".join(f",regsub('{pattern}','{text}',g)" for pattern, text in replacements))
 
 
 def _set_default(name: str, value: str, condition: str = "") -> str:
