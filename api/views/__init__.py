@@ -22,6 +22,7 @@ tenant.py          tenants and their use
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
 volume.py          volumes; replication.py: their copies on other nodes
+durable_responses.py  whether the guarantee of durable responses holds now
 domain.py          domains, with their routes and certificates
 differences.py     the differences between two specs or two texts
 env.py             hides the values of environment variables

@@ -25,6 +25,7 @@ from api.views.container import (
     why,
 )
 from api.views.deployment import deployment_message
+from api.views.durable_responses import DurabilityView, make_durability
 from api.views.fields import same_fields
 from api.views.findings import FindingView
 from api.views.guard_warnings import warn_of_replicas
@@ -310,6 +311,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     database: DatabaseKind | None = None
     without_copy: WithoutCopy = "continue"
     image_check: ImageCheckView | None = None
+    durable_responses: DurabilityView | None = None
     image_scans: list[ImageScanView] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -406,6 +408,7 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         revision=app.revision,
         generation=app.generation,
         image_check=describe_image_check(state, app),
+        durable_responses=make_durability(state, spec.namespace) if spec.has_durable_routes else None,
         image_scans=scans_of_app(state, app, now_s),
         warnings=[*([loss] if loss else []), *warn_of_replicas(state, app)],
     )

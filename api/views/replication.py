@@ -11,7 +11,7 @@ from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Handover, Setback, VolumeGroup, VolumePolicy
 from consensus.queries.copy_records import is_away
-from consensus.queries.databases import explain_unconfirmed
+from consensus.queries.durable_responses import explain_missing_writes
 from consensus.queries.volume_groups import (
     explain_kept_apps,
     find_group,
@@ -97,6 +97,7 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
         lag_s: the seconds of writes that were lost if the former writer's machine died.
         most_lost_s: the same if that machine was only cut off, and went on serving.
         lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
+        kept_responses: whether all writes survived that routes with `durable_responses` had acknowledged.
     """
 
     former_node_id: str
@@ -106,6 +107,7 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
     lag_s: float
     most_lost_s: float
     lossless_databases: list[str] = []
+    kept_responses: bool = False
 
 
 class ReplicationView(Struct, frozen=True, kw_only=True):
@@ -257,9 +259,9 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
 
 
 def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:
-    """Return why none of the ready copies has all commits of the group's databases; "" if one has."""
+    """Return why none of the ready copies has all acknowledged commits and requests; "" if one has."""
     return min(
-        (explain_unconfirmed(state, group, copy.node_id) for copy in copies if copy.state == "ready"), default=""
+        (explain_missing_writes(state, group, copy.node_id) for copy in copies if copy.state == "ready"), default=""
     )
 
 
@@ -296,4 +298,5 @@ def _make_last_failover(group: VolumeGroup) -> LastFailoverView | None:
         lag_s=round(promotion.lag_s, 3),
         most_lost_s=round(promotion.most_lost_s, 3),
         lossless_databases=[short(name) for name in group.lossless_databases],
+        kept_responses=group.kept_responses,
     )

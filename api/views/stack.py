@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from api.views.app import AppItem, app_item
 from api.views.domain import make_url
+from api.views.durable_responses import DurabilityView, make_durability
 from api.views.job import JobItem, job_item, list_stack_jobs
 from api.views.on_demand import OnDemand
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
@@ -75,6 +76,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
+        durable_responses: whether their guarantee holds now; null if no route has the option.
     """
 
     services: list[AppItem]
@@ -82,6 +84,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     deployment_ids: list[str] = field(default_factory=list)
     watched_apps: list[str] = field(default_factory=list)
     jobs: list[JobItem] = field(default_factory=list)
+    durable_responses: DurabilityView | None = None
 
 
 _WELL = ("running", "completed", "scaled_down")
@@ -214,6 +217,7 @@ def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, dep
         deployed_at=format_utc(deployed_at_s),
         last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
         deployment_ids=ids,
+        durable_responses=make_durability(state, name),
         source=source,
         watched_apps=[short(app.name) for app in new if now_s < find_proven_at_s(state, app, now_s, deploy_watch_s)],
     )

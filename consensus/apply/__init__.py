@@ -241,6 +241,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ExtendLease: volume_group.extend_lease,
     commands.BoundLags: volume_group.bound_lags,
     commands.NoteRoom: volume_group.note_room,
+    commands.SetInSync: volume_group.set_in_sync,
     commands.StopForHandover: volume_writer.stop_for_handover,
     commands.FinishHandover: volume_writer.finish_handover,
     commands.ClaimAnonymousVolumes: anonymous_volume.claim,

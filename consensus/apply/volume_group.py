@@ -20,6 +20,7 @@ from consensus.commands import (
     ReportFence,
     ReportMirror,
     ReportPool,
+    SetInSync,
     SetVolumePolicy,
 )
 from consensus.commands.volume_group import GroupPlan
@@ -30,6 +31,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import (
     LONGEST_LEASE_S,
     DiscardedMirror,
+    InSync,
     Mirror,
     StoragePoolReport,
     VolumeGroup,
@@ -169,6 +171,7 @@ def make_group(
         promotion=None if last is None else last.promotion,
         former_addresses=() if last is None else last.former_addresses,
         lossless_databases=() if last is None else last.lossless_databases,
+        kept_responses=last is not None and last.kept_responses,
     )
 
 
@@ -245,6 +248,19 @@ def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
     reported = Mirror(command.node_id, command.current)
     mirrors = tuple(reported if mirror.node_id == command.node_id else mirror for mirror in group.mirrors)
     draft.put_volume_group(replace(group, mirrors=mirrors))
+    return Done()
+
+
+def set_in_sync(draft: Draft, command: SetInSync) -> AnyOutcome:
+    group = require_group(draft, command.group, command.epoch)
+    if isinstance(group, Refusal):
+        return group
+    if group.failover is not None or has_lost_writer(draft.state, group):
+        # A writer that has failed must not disqualify its successors.
+        return conflict(f"node {group.writer!r} counts as lost")
+    if command.version != group.in_sync_version or not set(command.node_ids) <= set(group.mirror_ids):
+        return conflict("the replicas have changed meanwhile")
+    draft.put_volume_group(replace(group, in_sync=InSync(group.epoch, command.version + 1, command.node_ids)))
     return Done()
 
 

@@ -30,7 +30,8 @@ from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
-from consensus.queries.databases import explain_unconfirmed, list_confirmed_databases
+from consensus.queries.databases import list_confirmed_databases
+from consensus.queries.durable_responses import explain_missing_writes, list_confirming
 from consensus.queries.undo import explain_loading
 from consensus.queries.volume_groups import (
     can_have_pool,
@@ -251,7 +252,7 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict(f"node {to!r} is away, or has no copy")
     if not failover.ordered and (spread := explain_spread(draft.state, group.volumes, [to])):
         return conflict(spread)
-    if not failover.ordered and (unconfirmed := explain_unconfirmed(draft.state, group, to)):
+    if not failover.ordered and (unconfirmed := explain_missing_writes(draft.state, group, to)):
         return conflict(unconfirmed)
     if refusal := _check_copies(draft, group.volumes, command.engine_names):
         return refusal
@@ -260,6 +261,8 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         confirmed = list_confirmed_databases(draft.state, group, to)
         whole = (name for name in confirmed if not failover.ordered or name in command.whole_databases)
         group = replace(group, lossless_databases=tuple(whole))
+    # A writer without a fence may have continued alone while it was cut off.
+    group = replace(group, kept_responses=group.fence == "armed" and to in list_confirming(draft.state, group))
     if draft.state.feature_level >= WRITERS_STAY_UP:
         group = replace(group, former_addresses=list_writer_addresses(draft.state, group))
     for each in list_placed_users(draft.state, group):

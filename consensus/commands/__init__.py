@@ -273,6 +273,7 @@ from consensus.commands.volume_group import (
     ReportFence,
     ReportMirror,
     ReportPool,
+    SetInSync,
     SetVolumePolicy,
     StopForHandover,
 )
@@ -386,6 +387,7 @@ AnyCommand = (
     | ExtendLease
     | BoundLags
     | NoteRoom
+    | SetInSync
     | StopForHandover
     | FinishHandover
     | ReportCopies

@@ -123,6 +123,15 @@ class ReportMirror(Command, frozen=True):
     current: bool = True
 
 
+class SetInSync(Command, frozen=True):
+    """Replaces the group's `in_sync` if that still has `version`, so that a delayed command cannot undo a later one."""
+
+    group: str
+    epoch: int
+    version: int
+    node_ids: tuple[str, ...]
+
+
 class ForgetMirrors(Command, frozen=True):
     """The node has followed the orders to remove the snapshots under `keys`."""
 

@@ -170,6 +170,7 @@ from consensus.commands.volume_group import (
     ReportFence,
     ReportMirror,
     ReportPool,
+    SetInSync,
     SetVolumePolicy,
     StopForHandover,
 )
@@ -327,6 +328,8 @@ STRIPPED_PREFIXES = 6
 """From this level on, a route can strip a part of its path."""
 OBSERVED_DATABASES = 6
 """From this level on, a database's confirmation ends with its replica, and a failover records that it was lossless."""
+DURABLE_RESPONSES = 6
+"""From this level on, a route can delay its responses to writes until these are replicated."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -441,6 +444,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ExtendLease: 4,
     BoundLags: WRITERS_STAY_UP,
     NoteRoom: WRITERS_STAY_UP,
+    SetInSync: DURABLE_RESPONSES,
     ReportReversion: COMPARED_AGES,
     RewindSchedules: COMPARED_AGES,
     KeepForUndo: UNDO,
@@ -541,6 +545,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Port, "service_port"): 3,
     (Port, "host_address"): 3,
     (HttpRoute, "login"): ROUTE_LOGINS,
+    (HttpRoute, "durable_responses"): DURABLE_RESPONSES,
     (AppSpec, "database"): DATABASES,
     (AppSpec, "without_copy"): DATABASES,
     (PassUpgradeCheck, "warnings"): REHEARSED_UPGRADES,
@@ -684,6 +689,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.OWNER_LOST: OWNERS,
     AlertKind.SITE_FAILING: OBSERVED_DOMAINS,
     AlertKind.COMMITS_UNCONFIRMED: DATABASES,
+    AlertKind.RESPONSES_UNCONFIRMED: DURABLE_RESPONSES,
     AlertKind.ARCHIVE_LATE: DATABASES,
     AlertKind.ARCHIVE_GAP: DATABASES,
     AlertKind.DATABASE_AT_RISK: OBSERVED_DATABASES,

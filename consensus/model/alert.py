@@ -62,6 +62,7 @@ class AlertKind(enum.StrEnum):
     OWNER_LOST = "owner-lost"
     SITE_FAILING = "site-failing"
     COMMITS_UNCONFIRMED = "commits-unconfirmed"
+    RESPONSES_UNCONFIRMED = "responses-unconfirmed"
     ARCHIVE_LATE = "archive-late"
     ARCHIVE_GAP = "archive-gap"
     DATABASE_AT_RISK = "database-at-risk"

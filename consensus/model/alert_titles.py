@@ -48,6 +48,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.OWNER_LOST: "Automation of {resource} has stopped",
     AlertKind.SITE_FAILING: "Site of {subject} is failing",
     AlertKind.COMMITS_UNCONFIRMED: "No copy confirms the commits of {subject}",
+    AlertKind.RESPONSES_UNCONFIRMED: "No replica confirms the writes of {subject}",
     AlertKind.ARCHIVE_LATE: "WAL archive of {subject} is late",
     AlertKind.DATABASE_AT_RISK: "Replication of {subject} is at risk",
     AlertKind.ARCHIVE_GAP: "WAL archive of {subject} has a gap",

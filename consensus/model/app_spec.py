@@ -147,8 +147,8 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         image_updates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
         database: `postgres` if the app is a PostgreSQL server. Its commits are then confirmed by a copy of its volume,
             and its backups can go back to any second.
-        without_copy: what such a database does while no copy can confirm its commits: `continue` alone, with an alert
-            and without a failover by itself, or `wait`.
+        without_copy: what such a database, or a route with `durable_responses`, does while no replica can confirm
+            writes: `continue` with an alert and without automatic failover, or `wait`.
     """
 
     mode: Literal["replicated", "global"] = "replicated"
@@ -372,10 +372,14 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             tcp_ports = {port.container_port for port in self.ports if port.protocol == "tcp"}
             yield from route_problems(self.routes, tcp_ports, self.tcp_port_names)
 
+    @property
+    def has_durable_routes(self) -> bool:
+        return any(route.durable_responses for route in self.routes)
+
     def _database_problems(self) -> Iterator[tuple[str, str]]:
         if self.database is None:
-            if self.without_copy != "continue":
-                yield "without_copy", "expected only together with database"
+            if self.without_copy != "continue" and not self.has_durable_routes:
+                yield "without_copy", "expected only together with database, or a route with durable_responses"
         elif self.is_global or self.most_replicas > 1:
             yield "database", "expected an app with one replica: copies of its volume take the place of further servers"
 

@@ -34,7 +34,17 @@ _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
 _SHORT_FORM = re.compile(r"(?:(https?)://)?([^/=:\s]+)(/[^\s]*?)?(?:=([a-z0-9-]+))?")
 _STATUSES = (301, 302, 303, 307, 308)
-_OF_REPLICAS = ("port", "scheme", "strip_path", "strip_prefix", "timeout", "max_body", "sticky", "compress")
+_OF_REPLICAS = (
+    "durable_responses",
+    "port",
+    "scheme",
+    "strip_path",
+    "strip_prefix",
+    "timeout",
+    "max_body",
+    "sticky",
+    "compress",
+)
 
 
 class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -85,6 +95,8 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         probe: the path that each node requests now and then to see whether the route works, by default `path`. ``off``
             leaves only the requests of visitors.
         strip_prefix: replicas get the path without this beginning of `path`, such as ``/api`` of ``/api/v1``.
+        durable_responses: delay the successful response to a write until the replicated volumes of the namespace have
+            that write on a second node, so that a failover cannot lose it.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -106,6 +118,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     hsts: Duration | None = None
     probe: Annotated[str, Meta(max_length=1024)] = ""
     strip_prefix: Annotated[str, Meta(max_length=1024)] = ""
+    durable_responses: bool = False
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""

@@ -116,6 +116,14 @@ class Mirror(Struct, frozen=True, omit_defaults=True):
     current: bool = False
 
 
+class InSync(Struct, frozen=True):
+    """The mirrors that have every write which a durable response has acknowledged. It counts only in its `epoch`."""
+
+    epoch: int
+    version: int
+    node_ids: tuple[str, ...]
+
+
 class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A planned move of a group.
 
@@ -192,6 +200,8 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
             that the time without leases is no lag.
         no_room: why the apps could start on no other node; "" if they could.
         former_addresses: the addresses of the replicas that `promotion` has left behind. Their clients may still wait.
+        in_sync: as the writer has last recorded it. With durable responses, only these are promoted automatically.
+        kept_responses: whether `promotion` lost no write that a durable response had acknowledged.
     """
 
     id: str
@@ -212,6 +222,8 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     no_room: str = ""
     former_addresses: tuple[str, ...] = ()
     lossless_databases: tuple[str, ...] = ()
+    in_sync: InSync | None = None
+    kept_responses: bool = False
 
     @property
     def volumes(self) -> list[str]:
@@ -220,6 +232,15 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def mirror_ids(self) -> list[str]:
         return [mirror.node_id for mirror in self.mirrors]
+
+    @property
+    def in_sync_ids(self) -> list[str]:
+        recorded = self.in_sync.node_ids if self.in_sync is not None and self.in_sync.epoch == self.epoch else ()
+        return [node_id for node_id in self.mirror_ids if node_id in recorded]
+
+    @property
+    def in_sync_version(self) -> int:
+        return 0 if self.in_sync is None else self.in_sync.version
 
     @property
     def lease_s(self) -> float:

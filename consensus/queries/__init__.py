@@ -51,6 +51,7 @@ update_snapshots.py which snapshots are due before updates, and which are in use
 copy_records.py     questions about the copies of volumes' data, and the words for users about them
 volume_groups.py    which volumes are mounted together, and how many copies they are to have
 databases.py        which node has all commits of a database, and which image its data needs
+durable_responses.py  which volumes durable responses wait for, and which mirrors have their writes
 volume_moves.py     what a node that is drained, removed or deleted still has of volumes with copies
 writers.py          which tasks may write to a volume at the same time
 domain_health.py    which domains fail, and since which deployment

@@ -139,6 +139,11 @@ DATABASES_BY_VOLUME: Lookup[str] = _declare(
 )
 DATABASE_SPECS: Lookup[SpecKey] = _declare("specs", "database", lambda _, spec: filter(None, (spec.database,)))
 APPS_BY_DEPENDENCY: Lookup[str] = _declare("apps", "dependency", lambda _, app: (d.app for d in app.spec.depends_on))
+DURABLE_APPS: Lookup[str] = _declare(
+    "apps", "durable routes", lambda _, app: (app.spec.namespace,) if app.spec.has_durable_routes else ()
+)
+"""The apps that have a route with `durable_responses`, by namespace."""
+GROUPS_BY_NAMESPACE: Lookup[str] = _declare("volume_groups", "namespace", lambda _, row: (row.namespace,))
 APPS_BY_WILDCARD: Lookup[str] = _declare("apps", "wildcard", lambda _, app: map(wildcard_of, app.spec.domains))
 """By the wildcards that cover their domains."""
 APPS_BY_CERTIFICATE: Lookup[str] = _declare(

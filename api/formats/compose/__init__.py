@@ -20,6 +20,7 @@ other_keys.py        notes on the keys of a compose service that are not honoure
 project.py           turns a compose project into the objects of a stack
 reading.py           reads a compose file that a client sent as text, with the files beside it that it sent, too
 redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
+durable_responses.py  `durable_responses` in `x-hivemind`, as the default of routes
 progress_deadline.py  `progress_deadline` in `x-hivemind` of services
 rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for

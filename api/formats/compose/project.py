@@ -11,6 +11,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.compose.aliases import map_aliases
 from api.formats.compose.databases import add_databases, suggest_databases
+from api.formats.compose.durable_responses import add_durable_responses
 from api.formats.compose.image_updates import add_image_updates
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
@@ -73,7 +74,8 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     proxies = {name: service for name, service in services.items() if is_traefik(service)}
     contents = {**project.secrets, **project.configs}
     routes = add_routes(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
-    apps = join_shared_networks(services, {app.name: app for app in routes.apps.values()}, notes)
+    by_service = add_durable_responses(project, routes.apps, notes)
+    apps = join_shared_networks(services, {app.name: app for app in by_service.values()}, notes)
     jobs, scheduled = make_jobs(services, apps, schedules, notes), set(map(str.lower, schedules))
     apps = {name: app for name, app in apps.items() if name not in scheduled}
     for name, app in apps.items():

@@ -40,6 +40,7 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
     """The settings of a service that compose files have no keys for. A text is the short form of a route."""
 
     routes: list[HttpRoute | str] | None = None
+    durable_responses: bool = False
     image_updates: Any = None
     database: Any = None
     without_copy: Any = None

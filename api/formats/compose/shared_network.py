@@ -93,7 +93,7 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
         members[owner],
         name=main,
         database=members[main].database,
-        without_copy=members[main].without_copy,
+        without_copy="wait" if any(app.without_copy == "wait" for app in members.values()) else "continue",
         labels={name: value for app in members.values() for name, value in app.labels.items()},
         ports=[port for app in members.values() for port in app.ports],
         routes=[replace(route, port=app.port_of(route)) for app in members.values() for route in app.routes],

@@ -26,7 +26,9 @@ def read_volume_policies(
     """
     # Files keep settings for several services at the top, under an anchor.
     top = {
-        field: value for field, value in (project.extension or {}).items() if field not in ("routes", "image_updates")
+        field: value
+        for field, value in (project.extension or {}).items()
+        if field not in ("routes", "image_updates", "durable_responses")
     }
     defaults = _read(top, EXTENSION, notes) or PolicyRequest()
     on_each_node = {mount.name for app in apps.values() if app.is_global for mount in app.all_volumes}

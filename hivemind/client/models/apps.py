@@ -209,6 +209,25 @@ class AppContainer(Struct, frozen=True, kw_only=True):
     unchecked: bool = False
 
 
+class Durability(Struct, frozen=True, kw_only=True):
+    """The durable responses of a namespace.
+
+    Attributes:
+        state: `active` while every acknowledged write is on two nodes; `degraded` while writes are acknowledged without
+            a replica; `blocked` while they wait or fail; `unreplicated` if no volume is replicated.
+        reason: why the state is not `active`.
+        routes: the addresses of the routes with the option.
+        volumes: the replicated volumes, which the guarantee covers.
+        unreplicated_volumes: the other local volumes that are in use. They do not fail over.
+    """
+
+    state: str
+    reason: str
+    routes: list[str]
+    volumes: list[str]
+    unreplicated_volumes: list[str]
+
+
 class NewImage(Struct, frozen=True, kw_only=True):
     """A tag that has another digest than the app.
 
@@ -372,6 +391,7 @@ class AppDetail(App, frozen=True, kw_only=True):
     database: str | None = None
     without_copy: str = ""
     image_check: ImageCheck | None = None
+    durable_responses: Durability | None = None
     image_scans: list[ImageScan] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 

@@ -102,6 +102,7 @@ class LastFailover(Struct, frozen=True, kw_only=True):
         lag_s: the seconds of writes that were lost if the former writer's machine died.
         most_lost_s: the same if that machine was only cut off, and went on serving.
         lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
+        kept_responses: whether all writes survived that routes with `durable_responses` had acknowledged.
     """
 
     former_node_id: str
@@ -111,6 +112,7 @@ class LastFailover(Struct, frozen=True, kw_only=True):
     lag_s: float
     most_lost_s: float
     lossless_databases: list[str] = field(default_factory=list)
+    kept_responses: bool = False
 
 
 class OngoingMove(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hivemind.client.models.apps import App
+from hivemind.client.models.apps import App, Durability
 from hivemind.client.models.jobs import Job
 
 
@@ -171,6 +171,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
+        durable_responses: whether their guarantee holds now; null if no route has the option.
     """
 
     name: str
@@ -190,6 +191,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     deployment_ids: list[str] = field(default_factory=list)
     watched_apps: list[str] = field(default_factory=list)
     jobs: list[Job] = field(default_factory=list)
+    durable_responses: Durability | None = None
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

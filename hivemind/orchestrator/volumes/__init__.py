@@ -5,5 +5,6 @@ groups.py     forms the groups, chooses their mirrors, and says whether they nee
 handovers.py  begins the moves for drains and into the pool, and gives up those that cannot end
 leases.py     the leases that one term has granted
 failover.py   when a lost writer is replaced, and by which copy
+durable_alerts.py  the alerts about durable responses that no mirror confirms
 keeper.py     runs them while this node leads, and answers requests for leases
 """

@@ -10,7 +10,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
-from consensus.queries.databases import explain_unconfirmed
+from consensus.queries.durable_responses import explain_missing_writes
 from consensus.queries.stranded import suggest_kept_copy, suggest_recovery
 from consensus.queries.volume_groups import explain_held_failover, explain_outage, merge_policies
 from consensus.store.state import State
@@ -66,7 +66,7 @@ def choose_copy(
         # A former writer that was cut off may have sent later data, but of a history that has been given up.
         promotion = choice.promotion
         epoch = min(status.epoch for status in complete[promotion.node_id].values())
-        lacks_commits = bool(explain_unconfirmed(state, group, promotion.node_id))
+        lacks_commits = bool(explain_missing_writes(state, group, promotion.node_id))
         return -epoch, lacks_commits, -promotion.data_at_s, promotion.lag_s, promotion.node_id
 
     choices = sorted((_make_choice(group, each, found, leases, asked_s) for each, found in complete.items()), key=rank)
@@ -74,7 +74,7 @@ def choose_copy(
         newest = choices[0].promotion
         max_loss_s = merge_policies(state, group.volumes).max_loss_s
         reasons = [
-            explain_unconfirmed(state, group, each.promotion.node_id)
+            explain_missing_writes(state, group, each.promotion.node_id)
             or _explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s)
             for each in choices
         ]

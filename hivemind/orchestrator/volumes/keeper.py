@@ -32,6 +32,7 @@ from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.term import LONGEST_WAIT_S, THREAD_FROM_SIZE
+from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
 from hivemind.orchestrator.volumes.failover import Choice, choose_copy, describe_waiting, select_complete
 from hivemind.orchestrator.volumes.groups import Layout, Plan, make_plan, select_basis
 from hivemind.orchestrator.volumes.leases import Leases
@@ -145,7 +146,8 @@ class VolumeKeeper:
                 problems[AlertKind.POOL_FAILED, pool.node_id] = Problem(
                     Severity.CRITICAL, f"node/{pool.node_id}", message
                 )
-        kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED
+        problems |= {(AlertKind.RESPONSES_UNCONFIRMED, name): problem for name, problem in list_unconfirmed(state)}
+        kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED, AlertKind.RESPONSES_UNCONFIRMED
         return match_alerts(state, kinds, problems, self._wall_s())
 
     # -- failovers

@@ -238,11 +238,11 @@ def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
 def _confine_settings(included: dict[str, Any]) -> dict[str, Any]:
     """Return an included project with the `x-hivemind` of its top at its own services and local volumes only."""
     settings = {field: value for field, value in included.pop(_EXTENSION, {}).items() if field != "routes"}
-    if "image_updates" in settings:
-        updates, services = {"image_updates": settings.pop("image_updates")}, included.get("services", {})
+    if defaults := {name: settings.pop(name) for name in ("image_updates", "durable_responses") if name in settings}:
+        services = included.get("services", {})
         for name, service in services.items():
             if isinstance(own := service.get(_EXTENSION) or {}, dict):
-                services[name] = {**service, _EXTENSION: updates | own}
+                services[name] = {**service, _EXTENSION: defaults | own}
     volumes = included.get("volumes", {})
     for name, volume in volumes.items() if settings else ():
         if not (volume.get("external") or any(volume.get("driver_opts", {}).values())):

@@ -18,6 +18,7 @@ const NAMED = ["apps", "nodes", "jobs", "pipelines", "certificates"];
 export const REMEDIES = {
   "app-failing": ["Check the status and the logs of its replicas. If a change broke it, roll it back under Revisions.", "apps"],
   "site-failing": ["Check the failing requests and the app's last lines.", "apps", "requests"],
+  "responses-unconfirmed": ["Bring back the node with the replica, or add a node that has room for one.", "volumes"],
   "commits-unconfirmed": ["Correct the setting that the message names, or bring back the node with the database's copy.", "apps", "database"],
   "database-at-risk": ["Correct the login or the setting that the message names before the database restarts.", "apps", "database"],
   "archive-late": ["Check that the backup schedule's target is reachable and accepts its key.", "apps", "database"],

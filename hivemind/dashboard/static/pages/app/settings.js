@@ -9,7 +9,7 @@ import { Ago, Status } from "../../parts/state.js";
 
 /** What the page shows elsewhere, or by name. */
 const KNOWN =
-  "name namespace image image_digest replicas running_replicas status service created_at updated_at containers env resources ports volumes secrets configs deployment_id deployment_message revision generation outdated_replicas deploy_watch_s warnings image_scans image_check routes domains labels".split(
+  "name namespace image image_digest replicas running_replicas status service created_at updated_at containers env resources ports volumes secrets configs deployment_id deployment_message revision generation outdated_replicas deploy_watch_s warnings image_scans image_check durable_responses routes domains labels".split(
     " ",
   );
 

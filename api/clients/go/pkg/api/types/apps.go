@@ -127,8 +127,8 @@ type Deployment struct {
 	// Database: postgres if the app is a PostgreSQL server. Its commits are then confirmed by a copy of its volume, and
 	// its backups can go back to any second.
 	Database string `json:"database,omitempty"`
-	// WithoutCopy: what such a database does while no copy can confirm its commits: continue alone, with an alert and
-	// without a failover by itself, or wait.
+	// WithoutCopy: what such a database, or a route with durable_responses, does while no replica can confirm writes:
+	// continue with an alert and without automatic failover, or wait.
 	WithoutCopy string `json:"without_copy,omitempty"`
 
 	rest string // of a newer server
@@ -662,6 +662,9 @@ type HttpRoute struct {
 	Probe string `json:"probe,omitempty"`
 	// StripPrefix: replicas get the path without this beginning of Path, such as /api of /api/v1.
 	StripPrefix string `json:"strip_prefix,omitempty"`
+	// DurableResponses: delay the successful response to a write until the replicated volumes of the namespace have
+	// that write on a second node, so that a failover cannot lose it.
+	DurableResponses bool `json:"durable_responses,omitempty"`
 
 	rest string // of a newer server
 }
@@ -920,6 +923,7 @@ type AppDetail struct {
 	Database           string            `json:"database"`
 	WithoutCopy        string            `json:"without_copy"`
 	ImageCheck         *ImageCheck       `json:"image_check"`
+	DurableResponses   *Durability       `json:"durable_responses"`
 	ImageScans         []ImageScan       `json:"image_scans"`
 	Warnings           []string          `json:"warnings"`
 }
@@ -993,6 +997,21 @@ type NewImage struct {
 	Digest string `json:"digest"`
 	// Tried: whether the app has had the image, or a rollout of it. It is then not rolled out automatically.
 	Tried bool `json:"tried"`
+}
+
+// Durability is the durable responses of a namespace.
+type Durability struct {
+	// State: active while every acknowledged write is on two nodes; degraded while writes are acknowledged without a
+	// replica; blocked while they wait or fail; unreplicated if no volume is replicated.
+	State string `json:"state"`
+	// Reason: why the state is not active.
+	Reason string `json:"reason"`
+	// Routes: the addresses of the routes with the option.
+	Routes []string `json:"routes"`
+	// Volumes: the replicated volumes, which the guarantee covers.
+	Volumes []string `json:"volumes"`
+	// UnreplicatedVolumes: the other local volumes that are in use. They do not fail over.
+	UnreplicatedVolumes []string `json:"unreplicated_volumes"`
 }
 
 // ImageScan is the latest scan of an image.

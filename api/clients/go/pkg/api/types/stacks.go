@@ -173,6 +173,8 @@ type StackDetail struct {
 	WatchedApps []string `json:"watched_apps"`
 	// Jobs: its jobs, such as the services with a schedule.
 	Jobs []Job `json:"jobs"`
+	// DurableResponses: whether their guarantee holds now; null if no route has the option.
+	DurableResponses *Durability `json:"durable_responses"`
 }
 
 // ComposeFiles is a compose file as it is written.

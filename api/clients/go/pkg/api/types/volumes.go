@@ -128,6 +128,8 @@ type LastFailover struct {
 	MostLostS float64 `json:"most_lost_s"`
 	// LosslessDatabases: the databases that lost no acknowledged commit. The figures apply only to other files.
 	LosslessDatabases *[]string `json:"lossless_databases"`
+	// KeptResponses: whether all writes survived that routes with durable_responses had acknowledged.
+	KeptResponses bool `json:"kept_responses"`
 }
 
 // Recovery is the backup that loses the least, if the volume's node is lost.

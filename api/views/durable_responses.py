@@ -1,0 +1,83 @@
+"""Whether the guarantee of the routes with `durable_responses` holds now."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.domain import make_url
+from consensus.model.alert import AlertKind
+from consensus.model.copy_record import live_id
+from consensus.model.namespace import short
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.durable_responses import (
+    explain_out_of_sync,
+    is_gated,
+    list_durable_apps,
+    list_replicated_groups,
+    requires_mirror,
+)
+from consensus.queries.volume_groups import count_copies, has_lost_writer
+from consensus.store import lookups
+from consensus.store.state import State
+
+DurabilityState = Literal["active", "degraded", "blocked", "unreplicated"]
+
+
+class DurabilityView(Struct, frozen=True, kw_only=True):
+    """The durable responses of a namespace.
+
+    Attributes:
+        state: `active` while every acknowledged write is on two nodes; `degraded` while writes are acknowledged
+            without a replica; `blocked` while they wait or fail; `unreplicated` if no volume is replicated.
+        reason: why the state is not `active`.
+        routes: the addresses of the routes with the option.
+        volumes: the replicated volumes, which the guarantee covers.
+        unreplicated_volumes: the other local volumes that are in use. They do not fail over.
+    """
+
+    state: DurabilityState
+    reason: str
+    routes: list[str]
+    volumes: list[str]
+    unreplicated_volumes: list[str]
+
+
+def make_durability(state: State, namespace: str) -> DurabilityView | None:
+    """Return None if no route of the namespace has the option."""
+    if not (apps := list_durable_apps(state, namespace)):
+        return None
+    groups = list_replicated_groups(state, namespace)
+    covered = {name for group in groups for name in group.keys}
+    volumes = (state.volumes[key] for key in state.find(lookups.IN_NAMESPACE["volumes"], namespace))
+    local = (each.name for each in volumes if each.type == "local" and each.name not in covered)
+    others = [name for name in local if state.list_volume_users(name)]
+    problems = [problem for group in groups if (problem := _find_problem(state, group))]
+    problems += [
+        ("degraded", f"volume {short(name)} has no replica yet") for name in others if count_copies(state, name) > 1
+    ]
+    if not groups:
+        problems.append(("unreplicated", "no volume has a replica on another node"))
+    verdict, reason = min(problems, key=lambda each: each[0] != "blocked") if problems else ("active", "")
+    return DurabilityView(
+        state=verdict,
+        reason=reason,
+        routes=[make_url(state, route) for app in apps for route in app.spec.routes if route.durable_responses],
+        volumes=sorted(map(short, covered)),
+        unreplicated_volumes=sorted(map(short, others)),
+    )
+
+
+def _find_problem(state: State, group: VolumeGroup) -> tuple[DurabilityState, str] | None:
+    name = group.volumes[0]
+    if group.failover is not None or has_lost_writer(state, group):
+        return "blocked", f"node {group.writer}, which writes volume {short(name)}, is out of service"
+    reason, gated = explain_out_of_sync(state, group), is_gated(state, group)
+    # The writer gives a failing mirror up only when a response waits for it.
+    alerts = (AlertKind.COPY_LATE.id_of(live_id(name, node_id)) for node_id in group.in_sync_ids)
+    if not reason and gated and all(each in state.alerts for each in alerts):
+        reason = f"the replica of volume {short(name)} is late"
+    if not reason:
+        return None
+    return "blocked" if gated and requires_mirror(state, group.namespace) else "degraded", reason

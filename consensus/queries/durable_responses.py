@@ -1,0 +1,83 @@
+"""Which volumes the routes with `durable_responses` wait for, and which mirrors have their writes. Pure.
+
+A request may write through any app that it reaches, so a route covers the replicated volumes of its whole namespace.
+"""
+
+from __future__ import annotations
+
+from consensus.model.app import App
+from consensus.model.namespace import short
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.copy_records import is_away
+from consensus.queries.databases import explain_unconfirmed, list_volume_databases
+from consensus.queries.volume_groups import find_owners, merge_policies
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def list_durable_apps(state: State, namespace: str) -> list[App]:
+    return [state.apps[key] for key in state.find(lookups.DURABLE_APPS, namespace)]
+
+
+def has_durable_routes(state: State, namespace: str) -> bool:
+    return bool(state.get_members(lookups.DURABLE_APPS, namespace))
+
+
+def requires_mirror(state: State, namespace: str) -> bool:
+    """Return whether responses must wait while no mirror can confirm them."""
+    return any(app.spec.without_copy == "wait" for app in list_durable_apps(state, namespace))
+
+
+def list_replicated_groups(state: State, namespace: str) -> list[VolumeGroup]:
+    groups = (state.volume_groups[key] for key in state.find(lookups.GROUPS_BY_NAMESPACE, namespace))
+    return [group for group in groups if _is_replicated(state, group)]
+
+
+def list_gated_groups(state: State, namespace: str) -> list[VolumeGroup]:
+    return [group for group in list_replicated_groups(state, namespace) if is_gated(state, group)]
+
+
+def is_gated(state: State, group: VolumeGroup) -> bool:
+    """Return whether responses wait for the group's rounds."""
+    if not has_durable_routes(state, group.namespace):
+        return False
+    return _is_replicated(state, group) and not _has_only_databases(state, group)
+
+
+def _is_replicated(state: State, group: VolumeGroup) -> bool:
+    """A volume with one copy also has a group while it is being moved."""
+    return merge_policies(state, group.volumes).copies > 1
+
+
+def _has_only_databases(state: State, group: VolumeGroup) -> bool:
+    """A managed database replicates each commit before it acknowledges it."""
+    for name in group.keys:
+        servers = {row.app for row in list_volume_databases(state, name) if state.apps[row.app].spec.database}
+        if not servers or not find_owners(state, [name]) <= servers:
+            return False
+    return True
+
+
+def list_confirming(state: State, group: VolumeGroup) -> list[str]:
+    """Return the mirrors that have every write which a durable route has acknowledged."""
+    return group.in_sync_ids if is_gated(state, group) else []
+
+
+def explain_missing_writes(state: State, group: VolumeGroup, node_id: str) -> str:
+    """Return why the mirror on `node_id` may lack acknowledged commits or requests; "" if it cannot."""
+    if is_gated(state, group) and node_id not in group.in_sync_ids:
+        return f"the copy on node {node_id} may lack writes that durable responses have acknowledged"
+    return explain_unconfirmed(state, group, node_id)
+
+
+def explain_out_of_sync(state: State, group: VolumeGroup) -> str:
+    """Return why no reachable mirror has all acknowledged writes of the group; "" if one has."""
+    name = short(group.volumes[0])
+    if not group.mirrors:
+        return f"volume {name} has no replica on another node"
+    reachable = [node_id for node_id in group.mirror_ids if not is_away(state, node_id)]
+    if not reachable:
+        return f"node {group.mirror_ids[0]}, which has the replica of volume {name}, is down"
+    if all(explain_missing_writes(state, group, node_id) for node_id in reachable):
+        return f"the replica of volume {name} on node {reachable[0]} has not caught up"
+    return ""

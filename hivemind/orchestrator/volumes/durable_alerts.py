@@ -1,0 +1,31 @@
+"""The alerts about durable responses that no mirror confirms, one for each namespace."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consensus.model.alert import Severity
+from consensus.queries.alerts import Problem
+from consensus.queries.copy_records import is_away
+from consensus.queries.durable_responses import explain_out_of_sync, list_gated_groups, requires_mirror
+from consensus.queries.volume_groups import has_lost_writer
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
+    """Yield each namespace with its problem. A new writer that is about to record its mirrors has none."""
+    for namespace in state.list_terms(lookups.DURABLE_APPS):
+        for group in list_gated_groups(state, namespace):
+            is_settled = not group.mirrors or (group.in_sync is not None and group.in_sync.epoch == group.epoch)
+            is_alone = all(is_away(state, node_id) for node_id in group.in_sync_ids)
+            if is_settled and is_alone and not has_lost_writer(state, group):
+                severity, effect = Severity.WARNING, "Writes continue, and automatic failover is off"
+                if requires_mirror(state, namespace):
+                    severity, effect = Severity.CRITICAL, "Writes fail because of `without_copy: wait`"
+                message = (
+                    f"no replica confirms the writes of {namespace}: {explain_out_of_sync(state, group)}."
+                    f" {effect} until a replica has caught up (`hivemind help durable-responses`)"
+                )
+                yield namespace, Problem(severity, f"volume/{group.volumes[0]}", message)
+                break
