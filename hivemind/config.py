@@ -8,7 +8,6 @@ says which setting, where it was set, and which values are valid.
 from __future__ import annotations
 
 import os
-import re
 import secrets
 import sys
 from collections.abc import Mapping
@@ -21,6 +20,7 @@ from msgspec import Struct
 
 from consensus.encoding import bounded_yaml
 from consensus.model.network import Encryption, OverlayMode, range_problem
+from consensus.model.node import normalize_host_name
 from hivemind.own_address import own_address
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
 from runtime.user_urls import Network
@@ -317,7 +317,7 @@ def default_data_dir() -> Path:
 
 def generated_name(hostname: str) -> str:
     """A node id for a node without one in its settings: the valid characters of the host's name, and random digits."""
-    base = re.sub(r"[^a-z0-9-]+", "-", hostname.split(".")[0].lower()).strip("-")[:40] or "node"
+    base = normalize_host_name(hostname) or "node"
     return f"{base}-{secrets.token_hex(3)}"
 
 

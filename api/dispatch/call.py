@@ -40,6 +40,7 @@ from api.resources import etags
 from api.resources import listing as lists
 from api.resources.memo import Memo
 from api.resources.names import Names, Selector
+from api.resources.node_names import resolve_in_body, resolve_in_query
 from api.resources.noun import ReadContext
 from api.resources.ordered_keys import OrderedKeys
 from api.resources.route import Route, RouteTable
@@ -165,7 +166,7 @@ class Call:
         self.path = path
         self.target = target
         self.address = address
-        self.query = query
+        self.query = query if identity is None else resolve_in_query(self.deps.replica.state, identity, query)
         self.headers = headers
         self.reach = reach
         self.still_allowed = still_allowed
@@ -236,7 +237,7 @@ class Call:
         # In a batch, the field alone would not say which object is meant.
         name = getattr(body, "name", None) or next(iter(self.path.values()), "")
         self.warnings += (f"{name}: {each}" if self.depth and name else each for each in numbers.judge_body(body))
-        return body
+        return body if self._identity is None else resolve_in_body(self.state, self._identity, body)
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
         """Refuse the problems of the body as `refuse_problems` does. A large body is checked in a thread."""

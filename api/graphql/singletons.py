@@ -19,6 +19,7 @@ from api.graphql.context import EventQuery, Info, api_errors, context_of
 from api.graphql.types import Json, Types
 from api.http.errors import ApiError, InvalidRequest
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
+from api.resources.node_names import resolve_node
 from api.routes.cluster import ClusterAnswer
 from api.routes.health import COUNTED, HealthAnswer, health_answer
 from api.routes.images import ImageItem
@@ -110,6 +111,7 @@ def _images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
     context = context_of(info)
     with api_errors():
         context.identity.authorise(SEE_IMAGES)
+        node = node and resolve_node(context.state, context.identity, node)
         images = context.images.get(node)
         if isinstance(images, ApiError):
             raise images

@@ -9,6 +9,7 @@ listing.py          filters, sorting, pagination and selection of fields, the sa
 memo.py             a cache of values that were made from frozen objects, valid as long as the source is the same object
 mirror_survey.py    asks nodes how old their copies of volumes are
 names.py            resolves the names in paths, queries and bodies of requests to keys of rows
+node_names.py       resolves host names and ID prefixes of nodes
 noun.py             the description of a noun
 ordered_keys.py     the keys of a table in the order of its list, kept current by the table's changes
 route.py            the type of a route

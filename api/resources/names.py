@@ -19,6 +19,7 @@ from msgspec import Struct
 from api.auth.identity import Identity
 from api.http.errors import InvalidRequest, NotFound
 from api.resources.container_names import resolve_container_id
+from api.resources.node_names import NODE_FIELDS, resolve_node
 from api.resources.subject import Subject
 from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
@@ -123,6 +124,8 @@ class Names(Struct, frozen=True):
                 return self.key(state, tables[variable], value)
             if variable == "container_id":
                 value = resolve_container_id(state, value, partial(self.find, state))
+            if variable in NODE_FIELDS:
+                value = resolve_node(state, self.identity, value)
             if variable == "address":
                 # An IPv6 address has many spellings. Other text names no row, and is not found.
                 with suppress(ValueError):

@@ -10,6 +10,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, Unavailable
 from api.http.parameter import Parameter
 from api.http.responses import Response
 from api.interfaces.upgrade import CANCEL_UPGRADE, START_UPGRADE, Upgrade, UpgradeRequest
+from api.resources.node_names import resolve_node
 from api.resources.route import Route
 from consensus.model.node import name_nodes
 from consensus.rights.access import Access
@@ -38,9 +39,10 @@ async def start_upgrade(call: Call) -> Response:
     Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come back.
     """
     body = await call.decode_body(NewUpgrade)
-    _check_source(call, body.source)
+    source = body.source and resolve_node(call.state, call.identity, body.source)
+    _check_source(call, source)
     nodes = call.deps.nodes
-    request = UpgradeRequest(source=body.source, dry_run=body.dry_run)
+    request = UpgradeRequest(source=source, dry_run=body.dry_run)
     upgrade = await nodes.call(call.deps.cluster.node_id, START_UPGRADE, request)
     if not body.dry_run:
         call.note(f"to the program {upgrade.digest[:12]} of node {upgrade.source}")

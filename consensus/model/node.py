@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Iterable
 
 from msgspec import Struct, field
@@ -193,6 +194,16 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def condition(self, kind: ConditionKind) -> NodeCondition | None:
         return next((condition for condition in self.conditions if condition.kind is kind), None)
+
+
+def normalize_host_name(host_name: str) -> str:
+    """Return the part of a host name with which a generated node ID begins."""
+    return re.sub(r"[^a-z0-9-]+", "-", host_name.split(".")[0].lower()).strip("-")[:40]
+
+
+def strip_id_suffix(node_id: str) -> str:
+    """Remove the random suffix of a generated node ID, which leaves its host name."""
+    return re.sub(r"-[0-9a-f]{6}\Z", "", node_id)
 
 
 def name_nodes(node_ids: Iterable[str]) -> str:
