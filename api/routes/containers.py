@@ -41,6 +41,7 @@ from api.views.container import (
     ContainerItem,
     container_detail,
     container_item,
+    is_engine_down,
     is_node_restarting,
     out_of_sight,
     revision_number,
@@ -132,8 +133,13 @@ async def list_containers(call: Call) -> Response:
 
     def item(key: str) -> ContainerItem:
         task = state.tasks[key]
-        # An item depends on its task and on these two values, which come from other rows.
-        derived = (out_of_sight(state, task), is_node_restarting(state, task), revision_number(state, task))
+        # An item depends on its task and on these values, which come from other rows.
+        derived = (
+            out_of_sight(state, task),
+            is_node_restarting(state, task),
+            is_engine_down(state, task),
+            revision_number(state, task),
+        )
         return items.get((task.id, *derived), task, lambda: container_item(state, task))
 
     return await list_page(call, CONTAINER, context, item)

@@ -13,6 +13,7 @@ from api.views.container import (
     PortView,
     ResourcesView,
     health_word,
+    is_engine_down,
     is_node_restarting,
     list_observed_findings,
     mount_views,
@@ -349,7 +350,8 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     if failed and (working or any(task.serving and task.status.has_wrong_port for task in failed)):
         return "degraded"
     if failed:
-        return UNKNOWN if all(is_node_restarting(state, task) for task in failed) else "failed"
+        may_run = all(is_node_restarting(state, task) or is_engine_down(state, task) for task in failed)
+        return UNKNOWN if may_run else "failed"
     completed = sum(task.status.state is TaskState.COMPLETED for task in replicas)
     return "completed" if completed >= wanted > 0 else "deploying"
 

@@ -12,7 +12,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
-from consensus.model.node import NodeStatus
+from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.published_port import PublishMode
 from consensus.model.quantity import Memory
 from consensus.model.resources import Resources
@@ -146,10 +146,18 @@ UNKNOWN = "unknown"
 
 
 def out_of_sight(state: State, task: Task) -> bool:
-    """Whether the task's state is unknown because its node is lost, or its daemon has stopped."""
+    """Whether the task's state is unknown because its node is lost, or its daemon or container engine is down."""
     node = state.nodes.get(task.node_id or "")
     is_away = node is not None and node.status in (NodeStatus.LOST, NodeStatus.RESTARTING)
-    return is_away and not task.status.state.terminal
+    return (is_away or is_engine_down(state, task)) and not task.status.state.terminal
+
+
+def is_engine_down(state: State, task: Task) -> bool:
+    """Whether the task has a container that its node cannot observe, although the node itself responds."""
+    node = state.nodes.get(task.node_id or "")
+    if node is None or node.status is NodeStatus.LOST or task.status.state < TaskState.RUNNING:
+        return False
+    return node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 
 
 def is_node_restarting(state: State, task: Task) -> bool:
@@ -177,6 +185,8 @@ def why(state: State, task: Task) -> str:
     """The reason for the task's state, from its node or from the scheduler; "" if there is none."""
     if out_of_sight(state, task) and is_node_restarting(state, task):
         return f"node {task.node_id} is restarting"
+    if out_of_sight(state, task) and is_engine_down(state, task):
+        return f"the container engine of node {task.node_id} does not respond"
     if out_of_sight(state, task):
         return (task.wanted and describe_stranded(state, task)) or f"node {task.node_id} is lost"
     return (task.message or task.placement_message) + describe_port_wait(state, task)

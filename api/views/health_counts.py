@@ -82,7 +82,7 @@ class HealthCounts:
             node, before = state.nodes.get(node_id), self._nodes.get(node_id)
             _mark(self._healthy_nodes, node_id, is_member=node is not None and health_word(node) == "healthy")
             _mark(self._draining_nodes, node_id, is_member=node is not None and node.draining)
-            if node is None or before is None or node.status is not before.status:
+            if node is None or before is None or (node.status, node.conditions) != (before.status, before.conditions):
                 task_ids.update(task.id for task in state.list_node_tasks(node_id))
         for task_id in task_ids:
             self._replace(self._of_tasks, task_id, _count_task(state, state.tasks.get(task_id)))

@@ -117,8 +117,10 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
             for condition in (each for each in node.conditions if each.kind in _OF_CONDITIONS):
                 is_critical = condition.kind.stops_work or condition.kind is ConditionKind.NO_ISOLATION
                 severity = Severity.CRITICAL if is_critical else Severity.WARNING
-                problem = Problem(severity, f"node/{node.id}", f"node {node.id}: {condition.message}")
-                yield (_OF_CONDITIONS[condition.kind], node.id), problem
+                message = f"node {node.id}: {condition.message}"
+                if condition.kind is ConditionKind.ENGINE_UNAVAILABLE:
+                    message += "; start the engine on that machine, usually with `systemctl start docker`"
+                yield (_OF_CONDITIONS[condition.kind], node.id), Problem(severity, f"node/{node.id}", message)
 
 
 def _wanted(state: State, app: App) -> list[Task]:

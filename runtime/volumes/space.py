@@ -18,6 +18,7 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
+from runtime.engine.errors import EngineError
 from runtime.node import disks
 from runtime.node.disks import Disk
 from runtime.volumes.pool import quotas
@@ -57,7 +58,12 @@ class VolumeSpace:
 
     async def choose(self, state: State, names: Collection[str]) -> None:
         """Find the directories of the volumes to measure from now on. Raises EngineError."""
-        found = {each.name: each for each in await self._engine.list_volumes({})} if names else {}
+        try:
+            found = {each.name: each for each in await self._engine.list_volumes({})} if names else {}
+        except EngineError:
+            # Otherwise an alert from before a reboot would keep showing its old figures.
+            self.disks |= {name: None for name in names if name not in self._paths}
+            raise
         self._paths = {name: self._find_paths(state, name, found) for name in names}
         self.disks = {name: disk for name, disk in self.disks.items() if name in names}
 

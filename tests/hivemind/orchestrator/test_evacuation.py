@@ -158,7 +158,12 @@ def test_each_condition_has_an_alert_with_node_and_cause() -> None:
     tell(feed, ENGINE, DISK, PORT)
     feed.accepted(*failure_alerts.plan(feed.state, (), 2000.0))
     assert {alert.id: (alert.severity, alert.resource, alert.message) for alert in feed.state.alerts.values()} == {
-        "engine-unavailable.n1": (Severity.CRITICAL, "node/n1", "node n1: no answer from the engine"),
+        "engine-unavailable.n1": (
+            Severity.CRITICAL,
+            "node/n1",
+            "node n1: no answer from the engine;"
+            " start the engine on that machine, usually with `systemctl start docker`",
+        ),
         "disk-full.n1": (Severity.CRITICAL, "node/n1", "node n1: /data has 0 bytes left"),
         "port-closed.n1": (Severity.WARNING, "node/n1", "node n1: port 80/tcp: permission denied"),
     }

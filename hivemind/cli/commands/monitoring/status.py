@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
 _MOST_ALERTS = 5
+_ROOT_CAUSES = ("node-lost", "engine-unavailable", "disk-full")
 
 
 @click.command()
@@ -68,7 +69,7 @@ def _print_alerts(session: Session) -> None:
         if error.status not in (401, 403):
             raise
         return  # The health is public, and the alerts are not.
-    alerts = sorted(alerts, key=lambda alert: alert["severity"] != "critical")
+    alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
     for alert in alerts[:_MOST_ALERTS]:
         # Earlier versions have no titles.
         words = filter(None, (alert["severity"], alert.get("title"), describe_alert(alert)))
