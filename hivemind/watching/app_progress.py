@@ -104,6 +104,14 @@ def wait_for_replicas(
         wait_for_replicas(connection, name, timeout_s)
 
 
+def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
+    """Return a warning if an app with a domain has completed, which otherwise counts as success."""
+    if app["status"] != "completed" or not app.get("domains"):
+        return []
+    logs = f"hivemind logs {app['namespace']}/{app['name']}"
+    return [f"{app['name']} has exited with code 0, so nothing serves {', '.join(app['domains'])}; see `{logs}`"]
+
+
 async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _Result:
     result = _Result("no answer yet")
     look_once = partial(_look, client, name, progress, _CrashWatch(), is_deploy=is_deploy)
@@ -134,7 +142,7 @@ async def _look(
     waits_for = messages[0] if messages else "restarting" if outdated else "starting" if wanted else "stopping"
     if app["status"] == "completed":
         progress.update(done, wanted, f"{name}: completed")
-        return _Result(None)
+        return _Result(None, warnings=describe_unserved_domains(app))
     if app.get("deployment_id"):
         return _Result("a rollout is in progress", rollout=app["deployment_id"])
     if culprit := app.get("failed_dependency"):

@@ -20,6 +20,7 @@ from hivemind.deploying.submission import Submission
 from hivemind.deploying.watch import watch_deploy
 from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.watching.app_progress import describe_unserved_domains
 from hivemind.watching.connection import OutputConnection
 from hivemind.watching.diagnosis import explain, suggest_correction, suggest_remedy
 from hivemind.watching.events import print_event
@@ -173,6 +174,8 @@ class _ProgressPrinter:
         ready = app["replicas"] if is_completed else app["running_replicas"]
         word = app["status"] if app["replicas"] else "stopped"
         self._update("app", app["name"], ready, app["replicas"], word)
+        for text in describe_unserved_domains(app):
+            warn(text)
 
     def _update(self, kind: str, name: str, ready: int, wanted: int, message: str, *, has_counts: bool = False) -> None:
         state = ready, wanted, f"{name}: {_lower_first(message)}"

@@ -98,14 +98,14 @@ def role(session: Session, user_id: str, role: str) -> None:
 
 @user.command()
 @click.argument("user_id")
-@click.option("--own", is_flag=True, help="Change your own password; also prompts for the current one.")
+@click.option("--own", is_flag=True, help="Prompt for the current password (default: for your own account).")
 @click.option("--keep-api-keys", is_flag=True, help="Leave the user's API keys valid.")
 @password_stdin_option
 @pass_session
 def password(session: Session, user_id: str, own: bool, keep_api_keys: bool, password_stdin: bool) -> None:
     """Change the password of a user, and revoke the user's tokens and API keys."""
     body: dict[str, Any] = {"keep_api_keys": True} if keep_api_keys else {}
-    if own:
+    if own or session.ask(lambda client: client.get("/auth/me"))["user_id"] == user_id:
         body["current_password"] = ask_password("Current password")
     body["password"] = read_password() if password_stdin else _ask_new_password()
     show(session.output, session.ask(lambda client: client.put(f"/users/{user_id}/password", body)))

@@ -85,7 +85,9 @@ def _parse_time(text: str | None) -> str | None:
     from api.http.times import parse_time
     from consensus.encoding.timestamp import format_utc
     from consensus.model.quantity import duration_s
+    from hivemind.cli.inputs.times import report_assumed_zone
 
+    report_assumed_zone(text)
     try:
         return format_utc(time.time() - duration_s(text) if text[-1:] in tuple("smhd") else parse_time(text))
     except ValueError as error:
