@@ -7,6 +7,7 @@ engine/         the interface to container engines, with Docker and the embedded
 health/         health probes of running containers
 data_mounts/    secrets and configs in containers
 volumes/        named volumes: mounts, data and backups
+backups/        backups of whole stacks, and their repository
 databases/      apps that are databases: confirmed commits, the archive of their WAL, restores and upgrades
 images/         the images on this node: lists, pulls and removes them
 builds/         builds images from a Dockerfile
@@ -33,6 +34,6 @@ trees           removes directories of any depth
 user_urls       requests to URLs that users name
 request_errors  the errors of HTTP requests
 labels          the labels and names of this node's containers and volumes on the engine
-waiting         waits for the first of several things
+waiting         waits for several things at once
 backoff         exponential backoff
 """

@@ -1,8 +1,9 @@
-"""Waits for the first of several things."""
+"""Waits for several things at once."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 
 import trio
 
@@ -17,3 +18,20 @@ async def wait_first(*waits: Callable[[], Awaitable[None]]) -> None:
 
         for wait in waits:
             nursery.start_soon(wait_for, wait)
+
+
+@asynccontextmanager
+async def open_plain_nursery() -> AsyncIterator[trio.Nursery]:
+    """Open a nursery that raises its first error itself instead of a group, for tasks that are one operation."""
+    try:
+        async with trio.open_nursery() as nursery:
+            yield nursery
+    except BaseExceptionGroup as group:
+        # A cancellation that is dropped here is raised again at the next checkpoint.
+        errors = [each for each in group.exceptions if not isinstance(each, trio.Cancelled)] or [*group.exceptions]
+        try:
+            raise errors[0] from errors[0].__cause__
+        finally:
+            # Avoids reference cycles, through this frame and through the group.
+            errors[0].__context__ = None
+            del errors

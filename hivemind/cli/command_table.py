@@ -73,7 +73,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "overlay": "commands.network.overlay:overlay",
         "cluster": "commands.cluster.cluster:cluster",
         "observability": "commands.monitoring.observability:observability",
-        "backup": "commands.volumes.backup:backup",
+        "backup": "commands.backups.backup:backup",
         "admin": "commands.admin.admin:admin",
         "daemon": "commands.admin.daemon:daemon",
         "doctor": "commands.admin.doctor:doctor",

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import copy
 import gzip
+import io
 import os
 import re
 import stat
 import sys
 import tarfile
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from decimal import Decimal
 from pathlib import Path
@@ -77,7 +78,7 @@ def contents(root: Path) -> VolumeContents:
 
 
 def write_archive(
-    root: Path, write: Callable[[bytes], None], compression: Compression, make_writer: MakeWriter = TarWriter
+    root: Path, write: Callable[[bytes], object], compression: Compression, make_writer: MakeWriter = TarWriter
 ) -> str:
     """Pack the contents of `root`, and pass the archive to `write` in pieces. Files deleted meanwhile are left out.
 
@@ -131,7 +132,14 @@ def read_archive(
                 "this is only the index of an incremental backup: `volume backup-schedule restore` also reads its data,"
                 " and so does `backup export`"
             )
-        plain = cast(IO[bytes], ahead)
+    return unpack_tar(root, cast(IO[bytes], ahead), admit)
+
+
+def unpack_tar(
+    root: Path, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool] = lambda _: True
+) -> VolumeContents:
+    """Like `read_archive`, for an uncompressed tar from a reader that detects damage."""
+    with translate_archive_errors():
         with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
             # As the filter "fully_trusted", which Debian 12's Python does not have.
             tar.extraction_filter = lambda member, _: member
@@ -258,6 +266,19 @@ def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
         writer = zstandard.ZstdCompressor(level=3, write_checksum=True).stream_writer(sink, closefd=False)
         return cast(IO[bytes], writer)
     return cast(IO[bytes], gzip.GzipFile(fileobj=sink, mode="wb", compresslevel=_GZIP_LEVEL, mtime=0))
+
+
+def compress_pieces(pieces: Iterable[bytes], compression: Compression) -> Iterator[bytes]:
+    """Yield the compressed form of `pieces`. Its end follows only if they end without an error."""
+    out = io.BytesIO()
+    with open_compressor(out, compression) as packed:
+        for piece in pieces:
+            packed.write(piece)
+            if out.tell() >= PIECE_BYTES:
+                yield out.getvalue()
+                out.seek(0)
+                out.truncate()
+    yield out.getvalue()
 
 
 def open_decompressor(ahead: Peekable) -> IO[bytes]:

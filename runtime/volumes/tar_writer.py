@@ -57,9 +57,10 @@ class FileReader:
 
 
 class TarWriter:
-    """Passes one tar of the directory `root` to `write`."""
+    """Passes one tar of the directory `root` to `write`. `files` counts its members other than directories."""
 
     def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
+        self.files = 0
         self._root = root
         self._write = write
         self._linked: dict[tuple[int, int], str] = {}
@@ -115,6 +116,7 @@ class TarWriter:
                 if error.errno not in _CHANGED and not (error.errno == errno.EINVAL and not os.path.islink(path)):
                     raise
                 return []
+            self.files += not member.isdir()
             if status.st_nlink > 1 and not member.isdir():
                 first = self._linked.setdefault((status.st_dev, status.st_ino), name)
                 if first != name:

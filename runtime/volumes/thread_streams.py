@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+import io
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager
+from typing import IO, Any
 
 import trio
+
+from runtime.waiting import open_plain_nursery
+
+_QUEUED_PIECES = 4
+_BUFFER_BYTES = 256 * 1024
 
 
 class ThreadReader:
@@ -29,3 +37,43 @@ async def in_turn(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Reads `pieces` in a thread."""
     while piece := await trio.to_thread.run_sync(next, pieces, b""):
         yield piece
+
+
+@asynccontextmanager
+async def produce_in_thread(
+    produce: Callable[[Callable[[bytes], None]], object],
+) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Yield the pieces that `produce` writes in a thread, a few ahead of the reader.
+
+    They end only if it succeeds. Its error cancels the block, and is then raised.
+    """
+    send, receive = trio.open_memory_channel[bytes](_QUEUED_PIECES)
+
+    async def run() -> None:
+        await trio.to_thread.run_sync(produce, lambda piece: trio.from_thread.run(send.send, piece))
+        send.close()
+
+    async with open_plain_nursery() as nursery:
+        nursery.start_soon(run)
+        yield receive
+        nursery.cancel_scope.cancel()
+
+
+def open_pieces(pieces: Iterable[bytes]) -> IO[bytes]:
+    """Return a file with the bytes of `pieces`. Small reads are cheap, and only the last one is short."""
+    return io.BufferedReader(_RawPieces(pieces), _BUFFER_BYTES)
+
+
+class _RawPieces(io.RawIOBase):
+    def __init__(self, pieces: Iterable[bytes]) -> None:
+        self._pieces = filter(None, pieces)
+        self._ahead = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        ahead = self._ahead or memoryview(next(self._pieces, b""))
+        size = min(len(buffer), len(ahead))
+        buffer[:size], self._ahead = ahead[:size], ahead[size:]
+        return size

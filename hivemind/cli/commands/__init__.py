@@ -3,6 +3,7 @@
 access/        commands for logins, users, roles and tenants
 admin/         commands that run, check and repair a node
 apps/          commands for apps, deployments, jobs and pipelines
+backups/       commands that back up and restore whole stacks
 cluster/       commands for the cluster, its nodes and cloud machines
 config/        commands for secrets and config files
 containers/    commands that list, enter and copy from containers

@@ -2,7 +2,7 @@
 
 Nothing in a location is trusted. A further kind of recovery point is a subclass of `Point`, which `finding` returns.
 
-location.py    a directory or a place in S3, and the passphrase for its objects
+location.py    the passphrase for the objects in a location, and the errors of reading them
 point.py       what every kind of recovery point can do
 finding.py     lists the recovery points of a location, and chooses one
 volumes.py     archives of volumes, incremental backups and dumps

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from consensus.model.namespace import word
-from hivemind.recovery.export.location import DirectoryLocation, Location, Passphrase, reading
+from hivemind.recovery.export.location import Passphrase, reading
 from hivemind.recovery.export.point import ExportError, Point, Summary
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint
 from hivemind.recovery.export.wal import WAL, WalPoint
@@ -16,6 +16,7 @@ from runtime.databases.catalog import Catalog, parse_damage, parse_entry
 from runtime.volumes import sealing
 from runtime.volumes.archive import DUMP_MARKS
 from runtime.volumes.backups.increments import DATA_FOLDER
+from runtime.volumes.backups.location import DirectoryLocation, Location
 from runtime.volumes.backups.names import (
     BackupName,
     backups_of,
@@ -40,7 +41,7 @@ async def find_points(
     Raises ExportError.
     """
     try:
-        folders = ["", *sorted(filter(None, await location.list_folders()))]
+        folders = ["", *sorted(filter(None, await location.open().list_folders()))]
     except StoreError as error:
         raise ExportError(str(error)) from error
     points, problems = list[Point](), list[str]()

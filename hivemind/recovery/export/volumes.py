@@ -12,7 +12,7 @@ from typing import IO, TypeVar, cast
 
 import trio
 
-from hivemind.recovery.export.location import Location, Passphrase, reading
+from hivemind.recovery.export.location import Passphrase, reading
 from hivemind.recovery.export.outputs import create_directory, create_file
 from hivemind.recovery.export.point import ExportError, Point, Summary, Write
 from runtime.volumes.archive import (
@@ -26,6 +26,7 @@ from runtime.volumes.archive import (
 )
 from runtime.volumes.backups.dump_format import check_dump, unpack_dump
 from runtime.volumes.backups.increments import DATA_FOLDER, Increments
+from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.backups.stored_pieces import read_stored
 from runtime.volumes.tar_writer import ATTRIBUTE

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from pathlib import Path
@@ -12,7 +13,7 @@ import trio
 
 from consensus import durable
 from runtime.folders import read_entries
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.volumes.results import StoredBackup
 
 _UNFINISHED = ".unfinished"
@@ -39,20 +40,40 @@ class DirectoryStore:
             sizes = read_entries(files, os.path.getsize)
             return [StoredBackup(file.name, size) for file, size in sizes if not file.name.endswith(_UNFINISHED)]
 
+    async def list_folders(self) -> list[str]:
+        with self._store_errors():
+            return await trio.to_thread.run_sync(self._list_folders)
+
+    def _list_folders(self) -> list[str]:
+        self._check_root()
+        names = os.listdir(self._folder) if self._folder.is_dir() else []
+        return [name for name in names if os.path.isdir(self._folder / name)]
+
+    async def create_folder(self) -> None:
+        with self._store_errors():
+            await trio.to_thread.run_sync(self._create_folder)
+
+    def _create_folder(self) -> None:
+        self._check_root()
+        folder = self._root
+        for part in self._folder.relative_to(self._root).parts:
+            if not (folder := folder / part).is_dir():
+                folder.mkdir(mode=0o700, exist_ok=True)
+                durable.sync_directory(folder.parent)
+
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         with self._store_errors():
             await trio.to_thread.run_sync(self._clear, is_own)
 
     def _clear(self, is_own: Callable[[str], bool]) -> None:
-        self._check_root()
-        for folder in (self._root / self._folder.relative_to(self._root).parts[0], self._folder):
-            folder.mkdir(mode=0o700, exist_ok=True)
+        self._create_folder()
         for left_over in self._folder.glob(f".*{_UNFINISHED}"):
-            if is_own(left_over.name[1:].removesuffix(_UNFINISHED)):
+            if is_own(left_over.name[1:].removesuffix(_UNFINISHED).partition("~")[0]):
                 left_over.unlink(missing_ok=True)
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
-        unfinished = self._folder / f".{name}{_UNFINISHED}"
+        # Two nodes may write the same object to a shared directory at the same time.
+        unfinished = self._folder / f".{name}~{secrets.token_hex(4)}{_UNFINISHED}"
         with self._store_errors():
             try:
                 with await trio.to_thread.run_sync(_created, unfinished) as out:
@@ -73,11 +94,17 @@ class DirectoryStore:
         with self._store_errors():
             for name in names:
                 await trio.Path(self._folder / name).unlink(missing_ok=True)
+            if names and await trio.Path(self._folder).is_dir():
+                # A power cut must not bring back a manifest whose data is deleted next.
+                await trio.to_thread.run_sync(durable.sync_directory, self._folder)
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         with self._store_errors():
-            file = await trio.to_thread.run_sync((self._folder / name).open, "rb")
+            try:
+                file = await trio.to_thread.run_sync((self._folder / name).open, "rb")
+            except FileNotFoundError as error:
+                raise ObjectMissing(f"directory {self._folder}: {error.strerror}") from error
         with file:
             async with aclosing(self._pieces(file)) as pieces:
                 yield pieces

@@ -11,9 +11,8 @@ An index is `INDEX_MARK` and records in msgpack, each after its length in 4 byte
 from __future__ import annotations
 
 import hashlib
-import io
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import IO, BinaryIO, cast
 
 import msgspec
@@ -24,6 +23,7 @@ from runtime.volumes.archive import (
     PIECE_BYTES,
     ArchiveError,
     Peekable,
+    compress_pieces,
     open_compressor,
     open_decompressor,
     translate_archive_errors,
@@ -44,6 +44,7 @@ _LENGTH_BYTES = 4
 _MOST_RECORD_BYTES = 64 << 20
 _MOST_SOURCES = 256
 """A block names its source by one byte."""
+_NOT_REUSED = 255
 
 
 class _Sources(Struct, frozen=True, array_like=True, tag=0):
@@ -130,7 +131,11 @@ def check_index(packed: IO[bytes]) -> list[str]:
 class _Previous:
     """Follows the index of the previous backup through the files of the new one."""
 
-    def __init__(self, index: Index | None) -> None:
+    def __init__(self, index: Index | None, reused: Collection[str] | None) -> None:
+        names = [] if index is None else index.sources
+        self.sources = [name for name in names if reused is None or name in reused]
+        places = bytes(self.sources.index(name) if name in self.sources else _NOT_REUSED for name in names)
+        self._places = places.ljust(_MOST_SOURCES, bytes([_NOT_REUSED]))
         records = () if index is None else index.records
         self._records = (record for record in records if isinstance(record, _File | _Span))
         self._next = next(self._records, None)
@@ -151,11 +156,11 @@ class _Previous:
         return b""
 
     def find_span(self, at: int) -> _Span | None:
-        """Return the span of that file which begins at the offset `at`."""
+        """Return the span of that file which begins at the offset `at`, with the places in `sources`."""
         while self._has_file and isinstance(span := self._next, _Span) and span.at <= at:
             self._next = next(self._records, None)
             if span.at == at:
-                return span
+                return _Span(at, span.size, span.digests, span.sources.translate(self._places), span.offsets)
         return None
 
 
@@ -167,6 +172,8 @@ class IncrementWriter(TarWriter):
         name: of the new data.
         began_s: a time before the files were frozen or read, by this machine's clock.
         checkpoint: is called now and then, also while nothing is written. It may raise an error to end the backup.
+        reused: the sources of `previous` that may be referred to; by default all. Other blocks are stored again.
+        progress: is called with the size of each span.
     """
 
     def __init__(
@@ -180,13 +187,17 @@ class IncrementWriter(TarWriter):
         name: str,
         began_s: float,
         checkpoint: Callable[[], None],
+        reused: Collection[str] | None = None,
+        progress: Callable[[int], object] | None = None,
     ) -> None:
         super().__init__(root, lambda data: self._add_record(_Literal(data)) if data else None)
         self._write_data = write
         self._data_bytes = 0
         self._index = open_compressor(cast(BinaryIO, index), compression)
-        self._previous = _Previous(previous)
-        self._sources = [*(() if previous is None else previous.sources), name]
+        self._previous = _Previous(previous, reused)
+        self._sources = [*self._previous.sources, name]
+        self._used_bytes = [0] * len(self._sources)
+        self._progress = progress
         self._settled_ns = int((began_s - SETTLED_S) * 1e9)
         self._checkpoint = checkpoint
 
@@ -195,6 +206,10 @@ class IncrementWriter(TarWriter):
             self._index.write(INDEX_MARK)
             self._add_record(_Sources(self._sources))
             return super().write_all()
+
+    def map_used_bytes(self) -> dict[str, int]:
+        """Return how much of each source the backup refers to."""
+        return dict(zip(self._sources, self._used_bytes, strict=True))
 
     def _add_record(self, record: _Record) -> None:
         self._checkpoint()
@@ -206,11 +221,15 @@ class IncrementWriter(TarWriter):
         is_unchanged = self._previous.find_stamp(name) == stamp
         self._add_record(_File(os.fsencode(name), stamp if status.st_ctime_ns < self._settled_ns else b""))
         for at, size in _split(parts):
-            known = self._previous.find_span(at)
-            if is_unchanged and known is not None and known.size == size:
-                self._add_record(known)
-            else:
-                self._add_record(self._store_blocks(at, memoryview(file.read(at, size)), known))
+            span = self._previous.find_span(at)
+            if not is_unchanged or span is None or span.size != size or _NOT_REUSED in span.sources:
+                span = self._store_blocks(at, memoryview(file.read(at, size)), span)
+            self._add_record(span)
+            for source in span.sources:
+                self._used_bytes[source] += BLOCK_BYTES
+            self._used_bytes[span.sources[-1]] -= -size % BLOCK_BYTES
+            if self._progress is not None:
+                self._progress(size)
 
     def _store_blocks(self, at: int, data: memoryview, known: _Span | None) -> _Span:
         """Write the blocks of `data` that differ from those of `known`, and return the span of all."""
@@ -219,7 +238,11 @@ class IncrementWriter(TarWriter):
             block = data[start : start + BLOCK_BYTES]
             digest = _compute_digest(block)
             digests += digest
-            if known is not None and known.digests.startswith(digest, number * _DIGEST_BYTES):
+            if (
+                known is not None
+                and known.digests.startswith(digest, number * _DIGEST_BYTES)
+                and known.sources[number] != _NOT_REUSED
+            ):
                 sources.append(known.sources[number])
                 offsets.append(known.offsets[number])
             else:
@@ -271,24 +294,31 @@ def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compre
     Args:
         data: the compressed data of each of the index's sources.
     """
+    return compress_pieces(rebuild_tar(index, data), compression)
+
+
+def rebuild_tar(
+    index: Index, data: Sequence[IO[bytes]], progress: Callable[[int], object] = lambda _: None
+) -> Iterator[bytes]:
+    """Like `rebuild_archive`, without compression. `progress` is called with the size of each span."""
     sources = [_Source(name, packed) for name, packed in zip(index.sources, data, strict=True)]
-    out = io.BytesIO()
-    with open_compressor(out, compression) as packed:
-        for record in index.records:
-            if isinstance(record, _Literal):
-                packed.write(record.data)
-            elif isinstance(record, _Span):
-                packed.write(b"".join(_read_span(record, sources)))
-            if out.tell() >= PIECE_BYTES:
-                yield out.getvalue()
-                out.seek(0)
-                out.truncate()
-    yield out.getvalue()
+    piece = bytearray()
+    for record in index.records:
+        if isinstance(record, _Literal):
+            piece += record.data
+        elif isinstance(record, _Span):
+            for block in _read_span(record, sources):
+                piece += block
+            progress(record.size)
+        if len(piece) >= PIECE_BYTES:
+            yield bytes(piece)
+            piece.clear()
+    yield bytes(piece)
 
 
 def _read_span(span: _Span, sources: Sequence[_Source]) -> Iterator[bytes]:
     starts = range(0, span.size, BLOCK_BYTES)
-    is_whole = span.size <= SPAN_BYTES and len(starts) == len(span.sources) == len(span.offsets)
+    is_whole = 0 <= span.size <= SPAN_BYTES and len(starts) == len(span.sources) == len(span.offsets)
     if not is_whole or max(span.sources, default=0) >= len(sources):
         raise ArchiveError("the index is damaged: it has an impossible list of blocks")
     for number, start in enumerate(starts):

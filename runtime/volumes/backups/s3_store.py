@@ -5,8 +5,10 @@ botocore runs in worker threads. It is imported at the first use of a store, bec
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import os
+import threading
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
@@ -20,8 +22,9 @@ import trio
 from consensus.model.backup import S3Target
 from runtime.outgoing_tls import provide_ca_file
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.volumes.results import StoredBackup
+from runtime.waiting import open_plain_nursery
 
 log = structlog.get_logger()
 
@@ -35,6 +38,8 @@ _MAX_DELETED_KEYS = 1000
 _MAX_OBJECT_BYTES = 5 << 40
 _MIB = 1 << 20
 MIN_PART_BYTES = 16 * _MIB
+_BUFFERED_PARTS = 3
+"""One part is filled while the others are sent. Of larger parts than the smallest, fewer are in memory."""
 _GROWTH_FACTOR = 1.25
 _READ_BYTES = 256 * 1024
 _PARTIAL_CONTENT, _FORBIDDEN = 206, 403
@@ -47,7 +52,7 @@ def part_bytes(expected_bytes: int) -> int:
     """The size of the parts in which a backup of about `expected_bytes` is uploaded.
 
     All parts but the last are of this size, as Cloudflare's R2 requires. The backup may be 25 % larger than expected
-    without exceeding S3's limit of 10,000 parts. One part at a time is in memory.
+    without exceeding S3's limit of 10,000 parts.
     """
     needed = min(int(expected_bytes * _GROWTH_FACTOR), _MAX_OBJECT_BYTES) // MAX_PARTS
     return max(MIN_PART_BYTES, (needed // _MIB + 1) * _MIB)
@@ -64,7 +69,7 @@ def _service_descriptions() -> Any:
     return Session().get_component("data_loader")
 
 
-def _md5(data: bytes) -> str:
+def _md5(data: bytes | bytearray) -> str:
     """The Content-MD5 header (RFC 1864). Buckets with Object Lock require a checksum; all stores support this one."""
     return b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
 
@@ -73,6 +78,15 @@ def _add_md5(request: Any, **_: Any) -> None:
     """botocore sends only a CRC with DeleteObjects, and many stores still require Content-MD5."""
     del request.headers["Content-MD5"]
     request.headers["Content-MD5"] = _md5(request.body)
+
+
+class _Connection:
+    """The client that the folders of a store share, and the addressing style that the server accepts."""
+
+    def __init__(self, style: str) -> None:
+        self.style = style
+        self.client: Any = None
+        self.lock = threading.Lock()
 
 
 class S3Store:
@@ -96,12 +110,18 @@ class S3Store:
         self._target = target
         self._secret_key = secret_key
         prefix = target.prefix if not target.prefix or target.prefix.endswith("/") else target.prefix + "/"
-        self._prefix = f"{prefix}{schedule}/"
+        self._prefix = f"{prefix}{schedule}/" if schedule else prefix
         self._part_bytes = part_bytes(expected_bytes)
-        self._cached_client: Any = None
         # Many stores have no host names for their buckets.
         has_default_path = target.addressing_style == "auto" and target.endpoint is not None
-        self._style = "path" if has_default_path else target.addressing_style
+        self._connection = _Connection("path" if has_default_path else target.addressing_style)
+
+    def open_folder(self, path: str, expected_bytes: int = 0) -> S3Store:
+        """Return the store of a folder below this one, which uses the same connections."""
+        folder = copy.copy(self)
+        folder._prefix += f"{path}/" if path else ""
+        folder._part_bytes = part_bytes(expected_bytes)
+        return folder
 
     @property
     def _where(self) -> str:
@@ -111,12 +131,19 @@ class S3Store:
         return await self._in_thread(self._stored)
 
     def _stored(self) -> list[StoredBackup]:
+        return [StoredBackup(item["Key"].removeprefix(self._prefix), item["Size"]) for item in self._list("Contents")]
+
+    async def list_folders(self) -> list[str]:
+        start = len(self._prefix)
+        return await self._in_thread(lambda: [item["Prefix"][start:-1] for item in self._list("CommonPrefixes")])
+
+    def _list(self, section: str) -> Iterator[dict[str, Any]]:
         listing = self._client().get_paginator("list_objects_v2")
-        return [
-            StoredBackup(item["Key"].removeprefix(self._prefix), item["Size"])
-            for page in listing.paginate(Bucket=self._target.bucket, Prefix=self._prefix, Delimiter="/")
-            for item in page.get("Contents", ())
-        ]
+        for page in listing.paginate(Bucket=self._target.bucket, Prefix=self._prefix, Delimiter="/"):
+            yield from page.get(section, ())
+
+    async def create_folder(self) -> None:
+        """A folder in S3 is only a prefix of keys."""
 
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         """Abort incomplete uploads. Without permission to list or abort them, leave that to a lifecycle rule."""
@@ -141,29 +168,35 @@ class S3Store:
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         key = self._prefix + name
-        buffer, size, upload_id = bytearray(), 0, ""
-        parts: list[dict[str, Any]] = []
+        buffer, size, count, upload_id = bytearray(), 0, 0, ""
+        parts: dict[int, dict[str, Any]] = {}
+        spare_buffers = trio.Semaphore(max(0, _BUFFERED_PARTS * MIN_PART_BYTES // self._part_bytes - 1))
 
-        async def send(data: bytes) -> None:
-            parts.append(await self._in_thread(self._send, key, upload_id, len(parts) + 1, data))
+        async def send(number: int, data: bytearray) -> None:
+            parts[number] = await self._in_thread(self._send, key, upload_id, number, data)
+            # botocore's reference cycles would keep the memory until the next garbage collection.
+            data.clear()
+            spare_buffers.release()
 
         try:
-            async for piece in pieces:
-                buffer += piece
-                size += len(piece)
-                while len(buffer) >= self._part_bytes:
-                    if len(parts) == MAX_PARTS:
-                        raise StoreError(f"the volume grew to more than {size >> 30} GiB while it was read: try again")
-                    upload_id = upload_id or await self._in_thread(self._begin, key)
-                    await send(bytes(buffer[: self._part_bytes]))
-                    del buffer[: self._part_bytes]
-            if not upload_id:
-                await self._in_thread(self._put, key, bytes(buffer))
-                await self._in_thread(self._check, key, size)
-                return size
-            if buffer:
-                await send(bytes(buffer))
-            await self._in_thread(self._complete, key, upload_id, parts)
+            async with open_plain_nursery() as nursery:
+                async for piece in pieces:
+                    buffer += piece
+                    size += len(piece)
+                    while len(buffer) > self._part_bytes:
+                        if (count := count + 1) == MAX_PARTS:
+                            raise StoreError(f"the volume grew to over {size >> 30} GiB while it was read: try again")
+                        upload_id = upload_id or await self._in_thread(self._begin, key)
+                        full, buffer = buffer, buffer[self._part_bytes :]
+                        del full[self._part_bytes :]
+                        nursery.start_soon(send, count, full)
+                        await spare_buffers.acquire()
+                if upload_id:
+                    await send(count + 1, buffer)
+            if upload_id:
+                await self._in_thread(self._complete, key, upload_id, [parts[number] for number in sorted(parts)])
+            else:
+                await self._in_thread(self._put, key, buffer)
             await self._in_thread(self._check, key, size)
         except BaseException:
             if upload_id:
@@ -174,13 +207,13 @@ class S3Store:
     def _begin(self, key: str) -> str:
         return str(self._client().create_multipart_upload(Bucket=self._target.bucket, Key=key)["UploadId"])
 
-    def _send(self, key: str, upload_id: str, number: int, data: bytes) -> dict[str, Any]:
+    def _send(self, key: str, upload_id: str, number: int, data: bytearray) -> dict[str, Any]:
         answer = self._client().upload_part(
             Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, Body=data, ContentMD5=_md5(data)
         )
         return {"ETag": answer["ETag"], "PartNumber": number}
 
-    def _put(self, key: str, data: bytes) -> None:
+    def _put(self, key: str, data: bytearray) -> None:
         self._client().put_object(Bucket=self._target.bucket, Key=key, Body=data, ContentMD5=_md5(data))
 
     def _complete(self, key: str, upload_id: str, parts: list[dict[str, Any]]) -> None:
@@ -277,37 +310,41 @@ class S3Store:
             body.close()
 
     def _client(self) -> Any:
-        if self._cached_client is None:
-            from botocore.config import Config
-            from botocore.session import Session
+        with self._connection.lock:
+            if self._connection.client is None:
+                self._connection.client = self._create_client()
+            return self._connection.client
 
-            target, session = self._target, Session()
-            session.register_component("data_loader", _service_descriptions())
-            try:
-                client = session.create_client(
-                    "s3",
-                    region_name=target.region,
-                    endpoint_url=target.endpoint,
-                    aws_access_key_id=target.access_key_id,
-                    aws_secret_access_key=self._secret_key,
-                    verify=provide_ca_file(os.environ.get("AWS_CA_BUNDLE")),
-                    config=Config(
-                        connect_timeout=CONNECT_TIMEOUT_S,
-                        read_timeout=READ_TIMEOUT_S,
-                        retries={"total_max_attempts": ATTEMPTS, "mode": "standard"},
-                        s3={"addressing_style": self._style},
-                        # Many other stores do not support the newer checksums.
-                        request_checksum_calculation="when_required",
-                        response_checksum_validation="when_required",
-                    ),
-                )
-            except ValueError as error:
-                raise StoreError(f"the target's endpoint or region cannot be used: {error}") from error
-            client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
-            if self._resolve is not None:
-                pin_addresses(client, self._resolve)
-            self._cached_client = client
-        return self._cached_client
+    def _create_client(self) -> Any:
+        from botocore.config import Config
+        from botocore.session import Session
+
+        target, session = self._target, Session()
+        session.register_component("data_loader", _service_descriptions())
+        try:
+            client = session.create_client(
+                "s3",
+                region_name=target.region,
+                endpoint_url=target.endpoint,
+                aws_access_key_id=target.access_key_id,
+                aws_secret_access_key=self._secret_key,
+                verify=provide_ca_file(os.environ.get("AWS_CA_BUNDLE")),
+                config=Config(
+                    connect_timeout=CONNECT_TIMEOUT_S,
+                    read_timeout=READ_TIMEOUT_S,
+                    retries={"total_max_attempts": ATTEMPTS, "mode": "standard"},
+                    s3={"addressing_style": self._connection.style},
+                    # Many other stores do not support the newer checksums.
+                    request_checksum_calculation="when_required",
+                    response_checksum_validation="when_required",
+                ),
+            )
+        except ValueError as error:
+            raise StoreError(f"the target's endpoint or region cannot be used: {error}") from error
+        client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
+        if self._resolve is not None:
+            pin_addresses(client, self._resolve)
+        return client
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         def run() -> T:
@@ -321,14 +358,17 @@ class S3Store:
         """Run `work`, and again with the bucket in the host name if the store asks for that."""
         from botocore.exceptions import ClientError
 
+        style = self._connection.style
         try:
             return work(*arguments)
         except ClientError as error:
-            may_change = self._target.addressing_style == "auto" and self._style == "path"
+            may_change = self._target.addressing_style == "auto" and style == "path"
             if not may_change or error.response.get("Error", {}).get("Code") not in _NEEDS_VIRTUAL_HOST:
                 raise
-        self._cached_client.close()
-        self._style, self._cached_client = "virtual", None
+        with self._connection.lock:
+            if self._connection.style == style:
+                self._connection.client.close()
+                self._connection.style, self._connection.client = "virtual", None
         return work(*arguments)
 
     @contextmanager
@@ -340,7 +380,7 @@ class S3Store:
             yield
         except ClientError as error:
             answer = error.response.get("Error", {})
-            raise StoreError(
+            raise (ObjectMissing if answer.get("Code") == "NoSuchKey" else StoreError)(
                 f"{where}: {error.operation_name} was answered {answer.get('Code', '?')}: {answer.get('Message', '')}"
             ) from error
         except (BotoCoreError, OSError, httpx2.ConnectError) as error:

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing
 from typing import Protocol
 
 from runtime.volumes.results import StoredBackup
 
+_PIECE_BYTES = 1 << 20
+
 
 class StoreError(Exception):
     """The store failed. The message is for the user, and names the store and its error."""
+
+
+class ObjectMissing(StoreError):
+    """The store has responded that the object to read does not exist."""
 
 
 class BackupStore(Protocol):
@@ -38,5 +44,27 @@ class BackupStore(Protocol):
         ...
 
     def read(self, name: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """The contents of a backup, in pieces. Entering the context raises StoreError if the backup does not exist."""
+        """The contents of a backup, in pieces. Entering the context raises ObjectMissing if it does not exist."""
         ...
+
+
+async def write_bytes(store: BackupStore, name: str, data: bytes) -> int:
+    """Store an object from memory, and return its stored size. Raises StoreError."""
+
+    async def split() -> AsyncGenerator[bytes, None]:
+        for start in range(0, len(data), _PIECE_BYTES):
+            yield data[start : start + _PIECE_BYTES]
+
+    async with aclosing(split()) as pieces:
+        return await store.write(name, pieces)
+
+
+async def read_start(store: BackupStore, name: str, size: int) -> bytes:
+    """Return the first `size` bytes of an object, or all of a smaller one. Raises StoreError."""
+    found = []
+    async with store.read(name) as pieces:
+        async for piece in pieces:
+            found.append(piece[:size])
+            if (size := size - len(piece)) <= 0:
+                break
+    return b"".join(found)

@@ -1,6 +1,5 @@
 """Commands for volumes, their backups and databases.
 
-backup.py           ``hivemind backup export``
 backup_schedule.py  ``hivemind volume backup-schedule …``
 copies.py           ``hivemind volume update`` and ``volume promote``
 database.py         ``hivemind database …``

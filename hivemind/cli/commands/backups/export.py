@@ -9,28 +9,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.cli.commands.backups.options import S3_SCHEME, SECRET_FILE, location_options, parse_location
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import Exit, print_remark, warn
 from hivemind.terminal.terminal_text import ByteOutput
 
 if TYPE_CHECKING:
-    from hivemind.recovery.export.location import Location
     from hivemind.recovery.export.point import Point
+    from runtime.volumes.backups.location import Location
 
-_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
-_S3 = "s3://"
 
 
-@click.group()
-def backup() -> None:
-    """Read backups without a cluster.
-
-    `volume backup` and `volume backup-schedule` make backups of data, and `admin backup` of the cluster's state.
-    """
-
-
-@backup.command()
+@click.command()
 @click.argument("location")
 @click.argument("name", required=False)
 @click.option("--point", help="Recovery point: its ID, a unique part of that, or `wal` (default: the newest backup).")
@@ -40,16 +31,8 @@ def backup() -> None:
 @click.option("--file", "member", metavar="PATH", help="With --to, extract only this file.")
 @click.option("--list", "lists_files", is_flag=True, help="List the files in the recovery point.")
 @click.option("--verify", is_flag=True, help="Read and check all recovery points, or those of NAME and --point.")
-@click.option("--passphrase-file", type=_FILE, help="File with the passphrase of the backups.")
-@click.option("--s3-endpoint", help="URL of the S3 service (default: AWS).")
-@click.option("--s3-region", help="Region of the bucket.")
-@click.option(
-    "--s3-addressing-style",
-    type=click.Choice(["auto", "path", "virtual"]),
-    help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
-)
-@click.option("--s3-access-key-id", help="Access key ID (default: from this machine's environment or role).")
-@click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key.")
+@click.option("--passphrase-file", type=SECRET_FILE, help="File with the passphrase of the backups.")
+@location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
 def export(
     location: str,
@@ -113,30 +96,15 @@ def export(
 
 def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:
     """Return a path for a single file. Raises click.UsageError."""
-    import msgspec
-
-    from consensus.model.backup import S3Place, S3Target
-    from hivemind.recovery.export.location import DirectoryLocation, S3Location
-
-    given = {key.removeprefix("s3_"): value for key, value in options.items() if value is not None}
-    if not text.startswith(_S3):
-        path = Path(text)
-        if given or not (text and (path.is_dir() or path.is_file())):
-            expected = f"{_S3}BUCKET/PREFIX with --s3-…" if given else f"a directory, a file or {_S3}BUCKET/PREFIX"
-            raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
-        return DirectoryLocation(path) if path.is_dir() else path.resolve()
-    key_file = given.pop("secret_key_file", None)
-    if (key_file is None) != ("access_key_id" not in given):
-        raise click.UsageError("expected both --s3-access-key-id and --s3-secret-key-file, or neither")
-    bucket, _, prefix = text.removeprefix(_S3).partition("/")
-    try:
-        target = msgspec.convert({"bucket": bucket, "prefix": prefix, **given}, S3Target)
-        secret_key = None if key_file is None else key_file.read_text("utf-8").strip()
-    except (msgspec.ValidationError, UnicodeError) as error:
-        raise click.UsageError(f"LOCATION or --s3-…: {error}") from error
-    for field, problem in S3Place.problems(target):
-        raise click.UsageError(f"{'--s3-endpoint' if field == 'endpoint' else 'LOCATION'}: {problem}")
-    return S3Location(target, secret_key)
+    given, path = parse_location(text, options), Path(text)
+    if text.startswith(S3_SCHEME):
+        return given.open()
+    if path.is_dir():
+        # The name of a schedule's folder says what it holds, and the name of a link to it does not.
+        return parse_location(str(path.resolve()), options).open()
+    if not path.is_file():
+        raise click.UsageError(f"LOCATION: expected a directory, a file or {S3_SCHEME}BUCKET/PREFIX, got {text!r}")
+    return path.resolve()
 
 
 async def _show_points(points: Sequence[Point], output: str, *, verify: bool) -> bool:

@@ -1,0 +1,245 @@
+"""The recovery points in a backup repository, how one is selected, and which ones are retained."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import re
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct, field
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import Target
+from consensus.model.namespace import Name, Reference
+
+POINT_ID = r"[0-9]{8}T[0-9]{6}Z-[0-9a-f]{6}"
+OBJECT_NAME = r"[A-Za-z0-9][A-Za-z0-9._:+-]{0,199}"
+"""One part of a path in a repository."""
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+_SHOWN_POINTS = 5
+_ObjectName = Annotated[str, Meta(pattern=f"^{OBJECT_NAME}$")]
+_Count = Annotated[int, Meta(ge=0)]
+_Periods = Annotated[int, Meta(ge=0, le=10_000)]
+
+Consistency = Literal["snapshot", "frozen", "dump", "stopped", "live"]
+"""How a volume was read: from a snapshot, with a final pass while its writers were frozen, by its database's dump
+command, while nothing used it, or while it was being written, which guarantees nothing."""
+
+
+class NoSuchPoint(ValueError):
+    """No recovery point matches, or several do. The message is for the user."""
+
+
+class RepositoryAccess(Struct, frozen=True, kw_only=True):
+    """What a node needs to open a repository. Only members can decrypt the key, and the passphrase is not stored."""
+
+    target: Target
+    key_sealed: bytes
+
+
+class PointRetention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Which recovery points of a stack are kept. Periods are in UTC, and those without a point do not count.
+
+    Attributes:
+        last: the number of most recent points to keep.
+        daily: the number of days whose last point is kept.
+        weekly: the number of weeks whose last point is kept.
+        monthly: the number of months whose last point is kept.
+    """
+
+    last: Annotated[int, Meta(ge=1, le=10_000)] = 3
+    daily: _Periods = 7
+    weekly: _Periods = 4
+    monthly: _Periods = 6
+
+
+class BlockSource(Struct, frozen=True, kw_only=True):
+    """An object with `size_bytes` of file blocks, of which a backup refers to `used_bytes`."""
+
+    name: _ObjectName
+    stored_bytes: _Count
+    size_bytes: _Count
+    used_bytes: _Count
+
+
+class StoredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Data in a repository: one object, or the index of a volume's files with the sources of their blocks.
+
+    Attributes:
+        name, stored_bytes: the object and its size.
+        size_bytes, files: what a restore writes. A dump counts with its compressed size.
+        added_bytes: how much was uploaded.
+    """
+
+    name: _ObjectName
+    stored_bytes: _Count
+    size_bytes: _Count = 0
+    files: _Count = 0
+    added_bytes: _Count = 0
+    sources: Annotated[tuple[BlockSource, ...], Meta(max_length=64)] = ()
+    warning: str = ""
+
+    @property
+    def objects(self) -> dict[str, int]:
+        """The stored size of each object that a restore reads."""
+        return {self.name: self.stored_bytes} | {each.name: each.stored_bytes for each in self.sources}
+
+
+class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One volume in a recovery point. A volume with separate data on each node has an entry for each.
+
+    Attributes:
+        dump, app: the preset and the app that made the dump; "" if `data` has the volume's files.
+        node, line: where the data was read, and its `LiveCopy.line`.
+    """
+
+    name: Reference
+    consistency: Consistency
+    data: StoredData
+    dump: str = ""
+    app: str = ""
+    node: str = ""
+    line: str = ""
+    warning: str = ""
+
+
+class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The manifest of one backup of a stack.
+
+    Attributes:
+        incarnation, cluster: the id and the name of the cluster that wrote it.
+        name: the stack, which is a namespace.
+        at_s: the Unix time of its data.
+        number: the number of the backup run.
+        images: the digests of the stored image blobs that it needs.
+        uncovered: the data that it lacks, with the reasons.
+        complete: False if a volume is missing or unreliable. Such a point is restored only by its id.
+        sequence: orders the points of a stack in one incarnation, even if a clock was wrong. The repository sets it.
+        contents: the object with the specs and secrets. The repository sets it.
+    """
+
+    id: Annotated[str, Meta(pattern=f"^{POINT_ID}$")]
+    incarnation: _ObjectName
+    name: Name
+    at_s: Annotated[float, Meta(ge=0, le=253_402_300_799)]
+    number: int = 0
+    volumes: tuple[VolumeEntry, ...] = ()
+    images: tuple[str, ...] = ()
+    uncovered: dict[str, str] = field(default_factory=dict)
+    complete: bool = True
+    cluster: str = ""
+    sequence: int = 0
+    contents: StoredData | None = None
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(each.data.size_bytes for each in self.volumes)
+
+    @property
+    def added_bytes(self) -> int:
+        return sum(each.data.added_bytes for each in self.volumes)
+
+    @property
+    def objects(self) -> dict[str, int]:
+        """The stored size of each object that it needs in its stack's data folder."""
+        parts = [self.contents, *(each.data for each in self.volumes)]
+        return {name: size for part in parts if part is not None for name, size in part.objects.items()}
+
+
+def make_point_id(at_s: float, seed: str) -> str:
+    """`at_s` is the start of the backup run, and `seed` distinguishes it from other runs."""
+    stamp = f"{datetime.fromtimestamp(math.floor(at_s), UTC):%Y%m%dT%H%M%SZ}"
+    return f"{stamp}-{hashlib.sha256(seed.encode()).hexdigest()[:6]}"
+
+
+def parse_id_time(point_id: str) -> float:
+    """Return the Unix second in a point's id; infinity if it has none."""
+    try:
+        return datetime.fromisoformat(point_id.partition("-")[0]).timestamp()
+    except ValueError:
+        return math.inf
+
+
+def sort_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
+    """Return the newest first. No point counts as newer than its successor, whatever its clock said."""
+    limits_s: dict[tuple[str, str], float] = {}
+    ranked = []
+    for point in sorted(points, key=lambda each: (each.sequence, each.id), reverse=True):
+        series = point.incarnation, point.name
+        limits_s[series] = min(point.at_s, limits_s.get(series, math.inf))
+        ranked.append((limits_s[series], point))
+    return [point for _, point in sorted(ranked, key=lambda each: -each[0])]
+
+
+def parse_point_time(wanted: str) -> datetime | None:
+    """Return the time in a selector, or None if it is an id. A date stands for its end. Raises NoSuchPoint."""
+    if not _DATE.match(wanted):
+        return None
+    try:
+        return datetime.fromisoformat(f"{wanted}T23:59:59" if _DATE.fullmatch(wanted) else wanted.replace(" UTC", "Z"))
+    except ValueError:
+        example = '"2026-03-01 14:02" or 2026-03-01T13:02:30Z'
+        raise NoSuchPoint(f"expected a recovery point's ID, or a time such as {example}, got {wanted!r:.80}") from None
+
+
+def find_time_limit(wanted: str | None) -> float | None:
+    """Return the latest Unix time that a selector accepts, or None if it is an id. The default zone is UTC."""
+    if wanted is None or wanted == "latest":
+        return math.inf
+    time = parse_point_time(wanted)
+    return None if time is None else time.replace(tzinfo=time.tzinfo or UTC).timestamp()
+
+
+def matches_id(point_id: str, wanted: str) -> bool:
+    return bool(wanted) and (point_id.startswith(wanted) or point_id.endswith(f"-{wanted}"))
+
+
+def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> RecoveryPoint:
+    """Return the point with an id, or the newest complete one at or before a time. Raises NoSuchPoint."""
+    if (limit_s := find_time_limit(wanted)) is None:
+        found = [each for each in newest_first if matches_id(each.id, wanted or "")]
+        if len(found) > 1:
+            raise NoSuchPoint(f"{wanted!r} matches {len(found)} recovery points: {_list_ids(found)}")
+        if not found:
+            raise NoSuchPoint(f"there is no recovery point {wanted!r:.80}")
+        return found[0]
+    if not newest_first:
+        raise NoSuchPoint("there are no recovery points")
+    # Lists show whole seconds, and a time that is copied from one must select its point.
+    if not (found := [each for each in newest_first if math.floor(each.at_s) <= limit_s]):
+        oldest = format_utc(math.floor(min(each.at_s for each in newest_first)))
+        raise NoSuchPoint(f"there is no recovery point at or before {wanted}; the oldest is from {oldest}")
+    if (point := next((each for each in found if each.complete), None)) is None:
+        raise NoSuchPoint(f"there are only incomplete recovery points; select one by its ID: {_list_ids(found)}")
+    return point
+
+
+def _list_ids(points: Sequence[RecoveryPoint]) -> str:
+    return ", ".join(each.id for each in points[:_SHOWN_POINTS])
+
+
+def select_retained(times_s: Sequence[float], keep: PointRetention) -> set[int]:
+    """Return the positions to keep in a list of Unix times, newest first.
+
+    The current time plays no part, so neither a wrong clock nor a long pause expires everything.
+    """
+    kept = set(range(len(times_s))[: max(1, keep.last)])
+    for count, period in ((keep.daily, "%Y-%j"), (keep.weekly, "%G-%V"), (keep.monthly, "%Y-%m")):
+        newest: dict[str, int] = {}
+        for position, at_s in enumerate(times_s):
+            newest.setdefault(datetime.fromtimestamp(at_s, UTC).strftime(period), position)
+        kept.update(list(newest.values())[:count])
+    return kept
+
+
+def list_expired(newest_first: Sequence[RecoveryPoint], keep: PointRetention) -> list[RecoveryPoint]:
+    """Return the points of one stack that may be deleted. An incomplete point never displaces a complete one."""
+    kept = {
+        points[position].id
+        for points in (newest_first, [each for each in newest_first if each.complete])
+        for position in select_retained([each.at_s for each in points], keep)
+    }
+    return [each for each in newest_first if each.id not in kept]

@@ -1,0 +1,139 @@
+"""The flags for a backup location, its passphrase and a recovery point."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from datetime import UTC
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+import click
+
+from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.terminal.remarks import print_remark
+
+if TYPE_CHECKING:
+    from consensus.model.backup import Target
+    from runtime.volumes.backups.location import Location
+
+F = TypeVar("F", bound=Callable[..., Any])
+S3_SCHEME = "s3://"
+SECRET_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+_MOST_SECRET_BYTES = 64 << 10
+
+location_options = combine_options(
+    (
+        click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
+        click.option("--s3-region", help="Region of the bucket."),
+        click.option(
+            "--s3-addressing-style",
+            type=click.Choice(["auto", "path", "virtual"]),
+            help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
+        ),
+        click.option("--s3-access-key-id", help="Access key ID (default: from the machine's environment or role)."),
+        click.option("--s3-secret-key-file", type=SECRET_FILE, help="File with the secret access key."),
+    )
+)
+
+
+class GivenLocation(NamedTuple):
+    target: Target
+    secret_key: str | None = None
+
+    @property
+    def body(self) -> dict[str, Any]:
+        """The `target` of a request."""
+        import msgspec
+
+        secret = {} if self.secret_key is None else {"secret_access_key": self.secret_key}
+        return {**msgspec.to_builtins(self.target), **secret}
+
+    def open(self) -> Location:
+        """Return the location as this machine reaches it."""
+        from runtime.volumes.backups.location import open_location
+
+        return open_location(self.target, self.secret_key)
+
+
+def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
+    """`options` has the values of `location_options`. A directory need not exist here. Raises click.UsageError."""
+    import msgspec
+
+    from consensus.model.backup import DirectoryTarget, S3Place, S3Target
+
+    given = {key[3:]: value for key, value in options.items() if key.startswith("s3_") and value is not None}
+    if not text.startswith(S3_SCHEME):
+        if given or not text or "://" in text or text.lower().startswith("s3:"):
+            bucket = f"{S3_SCHEME}BUCKET/PREFIX"
+            expected = f"{bucket} with --s3-…" if given else f"a directory or {bucket}"
+            raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
+        # On Windows, a node's absolute path would get a drive letter.
+        return GivenLocation(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
+    key_file = given.pop("secret_key_file", None)
+    if (key_file is None) != ("access_key_id" not in given):
+        raise click.UsageError("expected both --s3-access-key-id and --s3-secret-key-file, or neither")
+    bucket, _, prefix = text.removeprefix(S3_SCHEME).partition("/")
+    try:
+        target = msgspec.convert({"bucket": bucket, "prefix": prefix, **given}, S3Target)
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise click.UsageError(f"LOCATION or --s3-…: {error}") from error
+    for field, problem in S3Place.problems(target):
+        raise click.UsageError(f"{'--s3-endpoint' if field == 'endpoint' else 'LOCATION'}: {problem}")
+    return GivenLocation(target, None if key_file is None else read_secret(key_file, "--s3-secret-key-file"))
+
+
+def read_secret(path: Path, flag: str) -> str:
+    """Return a file's text without the white space around it. Raises click.UsageError."""
+    from api.formats.text_files import decode_file
+
+    try:
+        with path.open("rb") as file:
+            data = file.read(_MOST_SECRET_BYTES + 1)
+        if len(data) > _MOST_SECRET_BYTES:
+            raise click.UsageError(f"{flag}: expected at most {_MOST_SECRET_BYTES >> 10} KiB in {path}")
+        text = decode_file(data).strip()
+    except (OSError, ValueError) as error:
+        raise click.UsageError(f"{flag}: {error}") from error
+    if not text:
+        raise click.UsageError(f"{flag}: {path} is empty")
+    return text
+
+
+def passphrase_option(
+    *, required: bool = False, help: str = "File with the passphrase of the backup repository."
+) -> Callable[[F], F]:
+    """Return ``--passphrase-file``, which passes the file's text as `passphrase`."""
+
+    def read(context: click.Context, parameter: click.Parameter, path: Path | None) -> str | None:
+        return None if path is None else read_secret(path, "--passphrase-file")
+
+    return click.option(
+        "--passphrase-file", "passphrase", type=SECRET_FILE, required=required, callback=read, help=help
+    )
+
+
+def _parse_point(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
+    """Return an id as it is, and a time in UTC. A time without a zone is in this machine's."""
+    if text is None:
+        return None
+    from consensus.model.recovery_point import parse_point_time
+
+    if not (text := text.strip()):
+        raise click.BadParameter("expected a recovery point's ID or a time, got nothing")
+    try:
+        if (time := parse_point_time(text)) is None:
+            return text
+        utc = time.astimezone(UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
+    except (ValueError, OverflowError, OSError) as error:
+        raise click.BadParameter(str(error)) from None
+    print_remark(f"Selecting the newest recovery point at or before {utc}.")
+    return utc
+
+
+point_option = click.option(
+    "--point",
+    metavar="ID|TIME",
+    callback=_parse_point,
+    help='Recovery point: its ID, or the newest at or before a time such as "2026-03-01 14:00" (default: the newest).',
+)

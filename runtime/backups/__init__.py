@@ -1,0 +1,4 @@
+"""Backups of whole stacks.
+
+repository/   the encrypted repository of recovery points
+"""

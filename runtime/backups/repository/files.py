@@ -1,0 +1,221 @@
+"""Incremental backups of a directory, in the format of `increment_format`.
+
+There are no periodic full backups. Instead, a backup stores the blocks of mostly obsolete or small sources again, which
+bounds both the wasted space and the number of objects that a restore reads side by side.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.recovery_point import BlockSource, StoredData
+from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.sealed_store import SealedStore
+from runtime.volumes.archive import PIECE_BYTES, ArchiveError, contents, write_archive
+from runtime.volumes.backups.increment_format import IncrementWriter, Index, rebuild_tar
+from runtime.volumes.thread_streams import in_turn, open_pieces, produce_in_thread
+
+Progress = Callable[[int], object]
+"""Is called in a worker thread with the number of bytes of files that were handled since the last call."""
+MOST_REUSED = 10
+"""A restore takes about 4 MiB for each source."""
+_SMALL_DISK_BYTES = 64 << 30
+"""Less than half of what fits in an S3 object with the smallest parts."""
+
+
+def name_object(point_id: str, kind: str) -> str:
+    """The random part keeps a repeated run from overwriting data that is in use."""
+    return f"{point_id}.{secrets.token_hex(6)}.{kind}"
+
+
+def check_objects(store: SealedStore, needed: Mapping[str, int], sizes: Mapping[str, int]) -> None:
+    """Raise RepositoryDamaged unless the listing `sizes` has the `needed` objects with their sizes."""
+    for name, size in needed.items():
+        if name not in sizes:
+            raise ObjectLost(f"{store.describe(name)} is missing")
+        if sizes[name] != size:
+            raise RepositoryDamaged(f"{store.describe(name)} is damaged: it has {sizes[name]} bytes instead of {size}")
+
+
+def choose_reused(sources: Iterable[BlockSource]) -> list[BlockSource]:
+    """Return the sources that the next backup may refer to."""
+    kept = sorted((each for each in sources if 2 * each.used_bytes >= each.size_bytes), key=lambda s: -s.used_bytes)
+    merged_bytes = 0
+    # Sources of similar size are merged together, so that a block is uploaded only a few times in its life.
+    while len(kept) > MOST_REUSED or (kept and kept[-1].used_bytes < 2 * merged_bytes):
+        merged_bytes += kept.pop().used_bytes
+    return kept
+
+
+class _Pass(Struct, frozen=True):
+    """The result of reading a directory once. `own` has the blocks that are in none of the `reused` sources."""
+
+    index: IO[bytes]
+    reused: list[BlockSource]
+    own: BlockSource
+    files: int
+    warning: str
+
+
+class FilesBackup:
+    """A backup while it is made. Methods raise StoreError, and OSError or ArchiveError for local files.
+
+    Args:
+        open_store: returns the stack's data folder, for objects of about the given size.
+        open_scratch: returns a temporary file, which the caller closes in the end.
+    """
+
+    def __init__(
+        self,
+        open_store: Callable[[int], SealedStore],
+        point_id: str,
+        open_scratch: Callable[[], IO[bytes]],
+        progress: Progress | None,
+    ) -> None:
+        self._open_store, self._open_scratch = open_store, open_scratch
+        self._point_id, self._progress = point_id, progress
+        self._index: IO[bytes] | None = None
+        self._sources: list[BlockSource] = []
+        self._uploaded: _Pass | None = None
+        self._staged: tuple[_Pass, IO[bytes]] | None = None
+        self._added_bytes = 0
+        self._warning = ""
+
+    async def build_on(self, previous: StoredData) -> None:
+        """Store only what `previous` lacks, unless that is damaged."""
+        store, index = self._open_store(0), self._open_scratch()
+        try:
+            check_objects(store, previous.objects, await store.list_sizes())
+            async with store.read_blocking(previous.name) as pieces:
+                await trio.to_thread.run_sync(index.writelines, pieces)
+        except RepositoryDamaged as error:
+            self._warning = f"all files were uploaded again, because {error}"
+        else:
+            self._index, self._sources = index, choose_reused(previous.sources)
+
+    async def upload(self, root: Path, began_s: float | None = None) -> None:
+        """Read `root`, and upload its new blocks meanwhile. For a snapshot, `began_s` is a time before it was taken."""
+        name, done = name_object(self._point_id, "blocks"), list[_Pass]()
+        read = partial(self._read, root, name, time.time() if began_s is None else began_s, self._progress)
+        store = self._open_store(await trio.to_thread.run_sync(_estimate_bytes, root))
+        async with produce_in_thread(lambda write: done.append(read(write))) as pieces:
+            stored_bytes = await store.write(name, pieces)
+        self._adopt(done[0], stored_bytes)
+
+    async def stage(self, root: Path) -> None:
+        """Read `root` again without using the network, as while its writers are frozen.
+
+        If this is cancelled or fails, the backup remains as it was.
+        """
+        name, blocks = name_object(self._point_id, "blocks"), self._open_scratch()
+        try:
+            staged = await trio.to_thread.run_sync(self._read, root, name, time.time(), None, blocks.write)
+        except BaseException:
+            blocks.close()
+            raise
+        self._staged = staged, blocks
+
+    async def finish(self) -> StoredData:
+        """Upload the staged blocks and the index of the last pass."""
+        if self._staged is not None:
+            staged, blocks = self._staged
+            self._adopt(staged, await self._upload_file(staged.own.name, blocks, staged.own.size_bytes))
+        assert self._uploaded is not None, "no pass has been completed"
+        name = name_object(self._point_id, "index")
+        stored_bytes = await self._upload_file(name, self._uploaded.index, 0)
+        return StoredData(
+            name=name,
+            stored_bytes=stored_bytes,
+            size_bytes=sum(each.used_bytes for each in self._sources),
+            files=self._uploaded.files,
+            added_bytes=self._added_bytes + stored_bytes,
+            sources=tuple(self._sources),
+            warning="; ".join(filter(None, (self._warning, self._uploaded.warning))),
+        )
+
+    def _adopt(self, done: _Pass, stored_bytes: int) -> None:
+        sources = [*done.reused, replace(done.own, stored_bytes=stored_bytes)]
+        self._index, self._sources = done.index, [each for each in sources if each.used_bytes]
+        self._uploaded, self._staged = done, None
+        self._added_bytes += stored_bytes
+
+    async def _upload_file(self, name: str, file: IO[bytes], expected_bytes: int) -> int:
+        await trio.to_thread.run_sync(file.seek, 0)
+        async with aclosing(in_turn(iter(partial(file.read, PIECE_BYTES), b""))) as pieces:
+            return await self._open_store(expected_bytes).write(name, pieces)
+
+    def _read(
+        self, root: Path, name: str, began_s: float, progress: Progress | None, write: Callable[[bytes], object]
+    ) -> _Pass:
+        index, writers = self._open_scratch(), list[IncrementWriter]()
+        if self._index is not None:
+            self._index.seek(0)
+
+        def make_writer(top: str, write_blocks: Callable[[bytes], object]) -> IncrementWriter:
+            writer = IncrementWriter(
+                top,
+                write_blocks,
+                index=index,
+                compression="zstd",
+                previous=None if self._index is None else Index(self._index),
+                reused={each.name for each in self._sources},
+                name=name,
+                began_s=began_s,
+                checkpoint=trio.from_thread.check_cancelled,
+                progress=progress,
+            )
+            writers.append(writer)
+            return writer
+
+        warning = write_archive(root, write, "zstd", make_writer)
+        used = writers[0].map_used_bytes()
+        reused = [replace(each, used_bytes=used.get(each.name, 0)) for each in self._sources]
+        own = BlockSource(name=name, stored_bytes=0, size_bytes=used[name], used_bytes=used[name])
+        return _Pass(index, reused, own, writers[0].files, warning)
+
+
+def _estimate_bytes(root: Path) -> int:
+    """Return an upper bound for the size of the files. They are counted only if their size could matter."""
+    used_bytes = shutil.disk_usage(root).used
+    return used_bytes if used_bytes < _SMALL_DISK_BYTES else contents(root).size_bytes
+
+
+@asynccontextmanager
+async def read_tar(
+    store: SealedStore, data: StoredData, progress: Progress | None = None
+) -> AsyncIterator[Iterator[bytes]]:
+    """Yield the uncompressed tar of a backup, in pieces for a worker thread. Raises StoreError."""
+    async with AsyncExitStack() as stack:
+        files = {name: open_pieces(await stack.enter_async_context(store.read_blocking(name))) for name in data.objects}
+
+        def rebuild() -> Iterator[bytes]:
+            left_bytes = data.size_bytes
+
+            def count(size: int) -> None:
+                nonlocal left_bytes
+                trio.from_thread.check_cancelled()
+                # Free space and quotas were checked against the manifest.
+                if (left_bytes := left_bytes - size) < 0:
+                    raise ArchiveError("it has more data than its manifest declares")
+                if progress is not None:
+                    progress(size)
+
+            try:
+                index = Index(files.pop(data.name))
+                # The index also names the sources that turned out to be unused, which may have been pruned.
+                yield from rebuild_tar(index, [files.get(name) or open_pieces(()) for name in index.sources], count)
+            except ArchiveError as error:
+                raise RepositoryDamaged(f"{store.describe(data.name)} is damaged: {error}") from error
+
+        yield rebuild()

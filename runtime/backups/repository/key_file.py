@@ -1,0 +1,104 @@
+"""The file that marks a repository. It holds the repository's random key, encrypted with the passphrase."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import unicodedata
+from typing import Annotated
+
+import msgspec
+import trio
+from msgspec import Meta, Struct
+from nacl.exceptions import CryptoError
+from nacl.secret import SecretBox
+
+from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, WrongPassphrase
+from runtime.volumes import sealing
+from runtime.volumes.backups.location import Location
+from runtime.volumes.backups.store import ObjectMissing, StoreError, read_start, write_bytes
+
+KEY_FILE = "hivemind-repository.json"
+FORMAT = 1
+KEY_BYTES = 32
+_MOST_BYTES = 64 << 10
+
+
+class _Versioned(Struct, frozen=True):
+    format: int
+
+
+class KeyFile(_Versioned, frozen=True):
+    """`checksum` distinguishes a damaged file from a wrong passphrase, and lets nodes check it without one."""
+
+    id: Annotated[str, Meta(pattern=r"^[0-9a-f]{16}$")]
+    salt: Annotated[bytes, Meta(min_length=sealing.SALT_BYTES, max_length=sealing.SALT_BYTES)]
+    key: bytes
+    checksum: str
+
+
+def identify_key(key: bytes) -> str:
+    """Return the public id of the repository with this key."""
+    return hashlib.blake2b(key=key, digest_size=8, person=b"hivemind-id").hexdigest()
+
+
+def _compute_checksum(repository_id: str, salt: bytes, wrapped: bytes) -> str:
+    return hashlib.sha256(repository_id.encode() + salt + wrapped).hexdigest()
+
+
+async def _derive_box(passphrase: str, salt: bytes) -> SecretBox:
+    # After a disaster, the passphrase is typed again, in another editor and on another system.
+    text = unicodedata.normalize("NFC", passphrase.removeprefix("\ufeff").replace("\r\n", "\n").strip())
+    if not text:
+        raise WrongPassphrase("the passphrase is empty")
+    return SecretBox((await trio.to_thread.run_sync(sealing.derive_key, text.encode(), salt)).secret)
+
+
+async def wrap_key(key: bytes, passphrase: str) -> KeyFile:
+    """Raises StoreError."""
+    repository_id, salt = identify_key(key), secrets.token_bytes(sealing.SALT_BYTES)
+    wrapped = bytes((await _derive_box(passphrase, salt)).encrypt(key))
+    return KeyFile(FORMAT, repository_id, salt, wrapped, _compute_checksum(repository_id, salt, wrapped))
+
+
+async def unwrap_key(location: Location, passphrase: str) -> bytes:
+    """Raises WrongPassphrase, and the errors of `read_key_file`."""
+    file = await read_key_file(location)
+    try:
+        key = (await _derive_box(passphrase, file.salt)).decrypt(file.key)
+    except CryptoError:
+        raise WrongPassphrase(f"wrong passphrase for the backup repository at {location}") from None
+    if len(key) != KEY_BYTES or identify_key(key) != file.id:
+        raise _report_damage(location, "its key does not match its id")
+    return key
+
+
+async def write_key_file(location: Location, file: KeyFile) -> None:
+    """Create or atomically replace the file, and read it back. Raises StoreError."""
+    await write_bytes(location.open(), KEY_FILE, msgspec.json.format(msgspec.json.encode(file)) + b"\n")
+    if await read_key_file(location) != file:
+        raise StoreError(f"{location}/{KEY_FILE} was changed by another writer at the same time")
+
+
+async def read_key_file(location: Location) -> KeyFile:
+    """Raises NoRepository, RepositoryDamaged and StoreError."""
+    try:
+        data = await read_start(location.open(), KEY_FILE, _MOST_BYTES)
+    except ObjectMissing:
+        raise NoRepository(f"there is no backup repository at {location}: {KEY_FILE} is missing") from None
+    try:
+        if (version := msgspec.json.decode(data, type=_Versioned).format) != FORMAT:
+            raise StoreError(f"the backup repository at {location} has format {version}; upgrade Hivemind to use it")
+        file = msgspec.json.decode(data, type=KeyFile)
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise _report_damage(location, error) from error
+    if file.checksum != _compute_checksum(file.id, file.salt, file.key):
+        raise _report_damage(location, "its checksum is wrong")
+    return file
+
+
+def _report_damage(location: Location, reason: object) -> RepositoryDamaged:
+    return RepositoryDamaged(
+        f"{location}/{KEY_FILE} is damaged: {reason}. In a cluster that uses this repository,"
+        " `hivemind backup passphrase` rewrites it"
+    )

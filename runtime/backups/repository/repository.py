@@ -1,0 +1,354 @@
+"""A backup repository, as one incarnation of a cluster uses it.
+
+A manifest is written after the objects that it names, and deleted before them. So every listed recovery point is whole,
+wherever a backup or a prune is interrupted.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import secrets
+import tempfile
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, aclosing, asynccontextmanager, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import IO, Self
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+from nacl.exceptions import CryptoError
+
+from consensus.model.backup import S3Target
+from consensus.model.recovery_point import (
+    POINT_ID,
+    NoSuchPoint,
+    PointRetention,
+    RecoveryPoint,
+    RepositoryAccess,
+    StoredData,
+    VolumeEntry,
+    list_expired,
+    parse_id_time,
+    sort_points,
+)
+from runtime.backups.repository import key_file
+from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, RepositoryExists
+from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
+from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
+from runtime.backups.repository.sealed_store import MOST_BYTES, SealedStore
+from runtime.volumes.archive import ArchiveError, compress_pieces, unpack_tar
+from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
+from runtime.volumes.backups.location import Location, open_location
+from runtime.volumes.backups.s3_addresses import Resolve
+from runtime.volumes.backups.store import StoreError, read_start, write_bytes
+from runtime.volumes.results import VolumeContents
+from runtime.volumes.thread_streams import in_turn, open_pieces
+
+CLUSTERS = "clusters"
+_POINTS, _DATA = "points", "data"
+
+
+class Pruned(Struct, frozen=True):
+    """`points` has the ids of the deleted recovery points."""
+
+    points: list[str]
+    freed_bytes: int
+
+
+class Repository:
+    """All methods raise StoreError or a subclass from `errors`. Without an `incarnation`, nothing can be added."""
+
+    def __init__(self, location: Location, key: bytes, incarnation: str = "") -> None:
+        self.location, self.key, self.incarnation = location, key, incarnation
+        self.id = key_file.identify_key(key)
+        self._manifests: dict[str, Manifests] = {}
+
+    @classmethod
+    async def create(cls, location: Location, passphrase: str, incarnation: str) -> Self:
+        """Test the location, and create a repository in it. Raises RepositoryExists."""
+        repository = cls(location, secrets.token_bytes(key_file.KEY_BYTES), incarnation)
+        await repository._refuse_existing()
+        await _probe(location)
+        wrapped = await key_file.wrap_key(repository.key, passphrase)
+        # The derivation takes long enough for another request to get ahead.
+        await repository._refuse_existing()
+        await key_file.write_key_file(location, wrapped)
+        return repository
+
+    async def _refuse_existing(self) -> None:
+        try:
+            await key_file.read_key_file(self.location)
+        except NoRepository:
+            if await self.list_incarnations():
+                raise RepositoryDamaged(
+                    f"{self.location} has the folder {CLUSTERS!r} of a backup repository, but no {key_file.KEY_FILE}:"
+                    " put that file back, or choose another location"
+                ) from None
+        else:
+            raise RepositoryExists(f"{self.location} already has a backup repository")
+
+    @classmethod
+    async def unlock(cls, location: Location, passphrase: str, incarnation: str = "") -> Self:
+        """Open an existing repository. Raises NoRepository and WrongPassphrase."""
+        return cls(location, await key_file.unwrap_key(location, passphrase), incarnation)
+
+    async def check(self) -> None:
+        """Raise NoRepository unless this machine finds this repository at the location."""
+        if (found := (await key_file.read_key_file(self.location)).id) != self.id:
+            raise NoRepository(f"{self.location} has a different backup repository ({found} instead of {self.id})")
+
+    async def probe(self) -> None:
+        """Also check that this machine can write, read, list and delete there."""
+        await self.check()
+        await _probe(self.location)
+
+    async def change_passphrase(self, passphrase: str) -> None:
+        """Encrypt the key with a new passphrase. This also replaces a lost or damaged key file."""
+        wrapped = await key_file.wrap_key(self.key, passphrase)
+        try:
+            await key_file.read_key_file(self.location)
+        except (NoRepository, RepositoryDamaged):
+            # A manifest that the key decrypts proves that this is the right place.
+            if not (await self._list(None, None, reread=True)).points:
+                raise
+        else:
+            await self.check()
+        await key_file.write_key_file(self.location, wrapped)
+
+    async def list_incarnations(self) -> list[str]:
+        return await SealedStore(self.location, self.key, [CLUSTERS]).list_folders()
+
+    def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> SealedStore:
+        """Return a folder of this incarnation, or a read-only folder of another one."""
+        if not (owner := incarnation or self.incarnation):
+            raise StoreError(f"the backup repository at {self.location} was opened read-only")
+        check = self.check if owner == self.incarnation else None
+        return SealedStore(self.location, self.key, [CLUSTERS, owner, *folders], check, expected_bytes)
+
+    def _open_data(self, point: RecoveryPoint) -> SealedStore:
+        return self.open_folder(_DATA, point.name, incarnation=point.incarnation)
+
+    def _open_manifests(self, incarnation: str) -> Manifests:
+        if incarnation not in self._manifests:
+            self._manifests[incarnation] = Manifests(self.open_folder(_POINTS, incarnation=incarnation), incarnation)
+        return self._manifests[incarnation]
+
+    async def find_previous(self, name: str, volume: str, node: str = "") -> StoredData | None:
+        """Return the files for the next backup of a volume to build on. Among several entries, `node` decides."""
+        for point in (await self._open_manifests(self.incarnation).read_all(name)).points:
+            if entries := [each for each in point.volumes if each.name == volume and not each.dump]:
+                return next((each for each in entries if each.node == node), entries[0]).data
+        return None
+
+    @asynccontextmanager
+    async def begin_files(
+        self,
+        name: str,
+        point_id: str,
+        previous: StoredData | None,
+        *,
+        scratch: Path | None = None,
+        progress: Progress | None = None,
+    ) -> AsyncIterator[FilesBackup]:
+        """Yield a new backup of a volume of the stack `name`. Its temporary files are in `scratch`, without names."""
+        with ExitStack() as stack:
+
+            def open_scratch() -> IO[bytes]:
+                return stack.enter_context(tempfile.TemporaryFile(dir=scratch))
+
+            def open_store(expected_bytes: int) -> SealedStore:
+                return self.open_folder(_DATA, name, expected_bytes=expected_bytes)
+
+            backup = FilesBackup(open_store, point_id, open_scratch, progress)
+            if previous is not None:
+                await backup.build_on(previous)
+            yield backup
+
+    async def write_dump(
+        self, name: str, point_id: str, pieces: AsyncIterator[bytes], expected_bytes: int = 0
+    ) -> StoredData:
+        """Store a dump in the form of `dump_format`. Above 100 GB, S3 needs an estimate of its size."""
+        dump = name_object(point_id, "dump")
+        size = await self.open_folder(_DATA, name, expected_bytes=expected_bytes).write(dump, pieces)
+        return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
+
+    async def write_point(self, point: RecoveryPoint, contents: bytes) -> RecoveryPoint:
+        """Complete a recovery point whose volumes are stored. If it already exists, return the stored one."""
+        if len(contents) > MOST_BYTES:
+            raise StoreError(f"the specs and secrets of {point.name} exceed the limit of {MOST_BYTES >> 20} MiB")
+        manifests, store = self._open_manifests(point.incarnation), self._open_data(point)
+        earlier = (await manifests.read_all(point.name)).points
+        if known := next((each for each in earlier if each.id == point.id), None):
+            return known
+        name = name_object(point.id, "contents")
+        packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, contents, is_last=True))
+        stored = StoredData(name=name, stored_bytes=await store.put(name, packed), size_bytes=len(contents))
+        point = replace(point, contents=stored, sequence=1 + max((each.sequence for each in earlier), default=0))
+        check_objects(store, point.objects, await store.list_sizes())
+        await manifests.write(point)
+        return point
+
+    async def list_points(self, name: str | None = None, incarnation: str | None = None) -> PointListing:
+        """Return the recovery points of one stack or all, from one incarnation or all."""
+        return await self._list(name, incarnation, reread=False)
+
+    async def _list(self, name: str | None, incarnation: str | None, *, reread: bool) -> PointListing:
+        points, damaged = list[RecoveryPoint](), dict[str, str]()
+        for each in [incarnation] if incarnation else await self.list_incarnations():
+            listing = await self._open_manifests(each).read_all(name, reread=reread)
+            points += listing.points
+            damaged |= listing.damaged
+        if not points:
+            # A disk that is not mounted must not look like a repository without backups.
+            await self.check()
+        return PointListing(sort_points(points), damaged)
+
+    async def find_point(self, name: str, wanted: str | None = None, incarnation: str | None = None) -> RecoveryPoint:
+        """Return the point of a stack that `PointListing.select` chooses. Also raises NoSuchPoint."""
+        try:
+            return (await self._list(name, incarnation, reread=True)).select(wanted)
+        except NoSuchPoint as error:
+            raise NoSuchPoint(f"stack {name!r} in {self.location}: {error}") from None
+
+    async def check_point(self, point: RecoveryPoint) -> None:
+        """Check that the manifest is intact, and that its objects exist with their sizes. No data is read."""
+        await self._open_manifests(point.incarnation).read(name_manifest(point))
+        store = self._open_data(point)
+        check_objects(store, point.objects, await store.list_sizes())
+
+    async def read_contents(self, point: RecoveryPoint) -> bytes:
+        """Return the `contents` that `write_point` was given."""
+        if point.contents is None:
+            raise RepositoryDamaged(f"recovery point {point.id} has no specs")
+        store = self._open_data(point)
+        with _translate_damage(store, point.contents):
+            async with store.read_blocking(point.contents.name) as pieces:
+                limit = min(point.contents.size_bytes, MOST_BYTES)
+                return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
+
+    async def restore_files(
+        self, point: RecoveryPoint, entry: VolumeEntry, directory: Path, progress: Progress | None = None
+    ) -> VolumeContents:
+        """Unpack a volume into an empty directory, which the caller discards after an error. Also raises OSError."""
+        with _translate_damage(self._open_data(point), entry.data):
+            async with self.read_tar(point, entry, progress) as pieces:
+                return await trio.to_thread.run_sync(unpack_tar, directory, open_pieces(pieces))
+
+    def read_tar(
+        self, point: RecoveryPoint, entry: VolumeEntry, progress: Progress | None = None
+    ) -> AbstractAsyncContextManager[Iterator[bytes]]:
+        """Yield a volume's files as an uncompressed tar, in pieces for a worker thread."""
+        return read_tar(self._open_data(point), entry.data, progress)
+
+    @asynccontextmanager
+    async def read_volume(self, point: RecoveryPoint, entry: VolumeEntry) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a volume as a compressed tar, or as a dump in the form of `dump_format`."""
+        if entry.dump:
+            async with self._open_data(point).read(entry.data.name) as pieces:
+                yield pieces
+        else:
+            async with self.read_tar(point, entry) as tar, aclosing(in_turn(compress_pieces(tar, "zstd"))) as pieces:
+                yield pieces
+
+    async def remove_point(self, point: RecoveryPoint) -> None:
+        """Delete a recovery point at a person's request.
+
+        In this incarnation, a running backup may build on its data, so that is left to the next prune.
+        """
+
+        def open_writable(*folders: str) -> SealedStore:
+            return SealedStore(self.location, self.key, [CLUSTERS, point.incarnation, *folders], self.check)
+
+        unused: set[str] = set()
+        if point.incarnation != self.incarnation:
+            others = [each for each in await self._list_intact(point.name, point.incarnation) if each.id != point.id]
+            unused = point.objects.keys() - _list_objects(others)
+        await open_writable(_POINTS).remove(name_manifest(point))
+        await open_writable(_DATA, point.name).remove_many(sorted(unused))
+
+    async def prune(self, name: str, keep: PointRetention, *, before_s: float, protect: Collection[str] = ()) -> Pruned:
+        """Delete this incarnation's expired points of a stack, and the data that no point needs.
+
+        Args:
+            before_s: a time at which no backup of the stack was running. What later runs have stored is kept.
+            protect: the ids of points to keep in any case.
+        """
+
+        def has_ended(object_name: str) -> bool:
+            match = re.match(POINT_ID, object_name)
+            # Ids have whole seconds, so a run in the second of `before_s` may have begun after it.
+            return match is not None and (match[0] in ids or parse_id_time(match[0]) + 1 <= before_s)
+
+        store = self.open_folder(_DATA, name)
+        points = await self._list_intact(name, self.incarnation)
+        ids, sizes = {each.id for each in points}, await store.list_sizes()
+        expired = {each.id: each for each in list_expired(points, keep) if each.id not in protect}
+        if expired:
+            # Older points may be the only ones that still restore.
+            check_objects(store, next((each for each in points if each.complete), points[0]).objects, sizes)
+        await self.open_folder(_POINTS).remove_many([name_manifest(each) for each in expired.values()])
+        # A second listing shows what is really gone, and any point that a former leader has completed meanwhile.
+        remaining = await self._list_intact(name, self.incarnation, reread=False)
+        needed = _list_objects([*remaining, *(each for each in points if each.id not in expired)])
+        unused = [each for each in sizes if each not in needed and has_ended(each)]
+        await store.remove_many(unused)
+        await store.clear([], has_ended)
+        return Pruned(list(expired), sum(sizes[each] for each in unused))
+
+    async def _list_intact(self, name: str, incarnation: str, *, reread: bool = True) -> list[RecoveryPoint]:
+        """Nobody knows which data a damaged manifest needs, so no data may be deleted while there is one."""
+        listing = await self._open_manifests(incarnation).read_all(name, reread=reread)
+        if listing.problems:
+            raise RepositoryDamaged(f"{listing.problems[0]}; no data of {name} is deleted until that object is removed")
+        return listing.points
+
+
+def open_repository(
+    access: RepositoryAccess, unseal: Callable[[bytes], bytes], incarnation: str = "", resolve: Resolve | None = None
+) -> Repository:
+    """Return a repository without contacting it. `resolve` applies to guarded targets. Raises StoreError."""
+    target = access.target
+    sealed, is_guarded = (target.secret_key_sealed, target.guarded) if isinstance(target, S3Target) else (None, False)
+    if is_guarded and resolve is None:
+        raise StoreError("the address of the backup repository cannot be checked here")
+    try:
+        key, secret_key = unseal(access.key_sealed), None if sealed is None else unseal(sealed).decode()
+    except CryptoError as error:
+        raise StoreError("this node cannot decrypt the key of the backup repository") from error
+    return Repository(open_location(target, secret_key, resolve if is_guarded else None), key, incarnation)
+
+
+async def _probe(location: Location) -> None:
+    store, name, data = location.open(), f"hivemind-probe-{secrets.token_hex(8)}", secrets.token_bytes(64)
+    await write_bytes(store, name, data)
+    try:
+        is_listed = any(each.name == name for each in await store.stored())
+        if not is_listed or await read_start(store, name, len(data) + 1) != data:
+            raise StoreError(f"{location} does not return the test object that was just written")
+    finally:
+        await store.remove(name)
+
+
+def _list_objects(points: Iterable[RecoveryPoint]) -> set[str]:
+    return {name for point in points for name in point.objects}
+
+
+def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
+    contents = io.BytesIO()
+    for piece in unpack_dump(open_pieces(pieces)):
+        contents.write(piece)
+        if contents.tell() > most_bytes:
+            raise ArchiveError("it is too large")
+    return contents.getvalue()
+
+
+@contextmanager
+def _translate_damage(store: SealedStore, data: StoredData) -> Iterator[None]:
+    try:
+        yield
+    # tarfile passes odd numbers and names in headers on to the system.
+    except (ArchiveError, ValueError, OverflowError) as error:
+        raise RepositoryDamaged(f"{store.describe(data.name)} is damaged: {error}") from error

@@ -1,0 +1,128 @@
+"""A folder of a repository. Each object has a key derived from its path, so no object can pass for another."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from typing import IO, cast
+
+from consensus.model.recovery_point import OBJECT_NAME
+from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.volumes import sealing
+from runtime.volumes.backups.location import Location
+from runtime.volumes.backups.store import ObjectMissing, StoreError, read_start, write_bytes
+from runtime.volumes.backups.stored_pieces import write_stored
+from runtime.volumes.results import StoredBackup
+from runtime.volumes.thread_streams import ThreadReader, in_turn
+
+MOST_BYTES = 256 << 20
+"""The default limit for an object that is read into memory."""
+_NAME = re.compile(OBJECT_NAME)
+
+
+def is_valid_name(name: str) -> bool:
+    return _NAME.fullmatch(name) is not None
+
+
+def _check_name(name: str) -> str:
+    if not is_valid_name(name):
+        raise RepositoryDamaged(f"{name!r:.80} is not a valid name in a backup repository")
+    return name
+
+
+class SealedStore:
+    """A BackupStore that encrypts. Reads raise RepositoryDamaged, and never return a byte that was not written.
+
+    Args:
+        check: raises StoreError unless the location holds this repository. Without it, the store is read-only.
+    """
+
+    def __init__(
+        self,
+        location: Location,
+        key: bytes,
+        folders: Sequence[str],
+        check: Callable[[], Awaitable[None]] | None = None,
+        expected_bytes: int = 0,
+    ) -> None:
+        self._path = "/".join(map(_check_name, folders))
+        self._store = location.open(self._path, expected_bytes=expected_bytes)
+        self._location, self._key, self._check = location, key, check
+        self._is_prepared = False
+
+    def describe(self, name: str) -> str:
+        return f"{self._location}/{self._path}/{name}"
+
+    async def stored(self) -> list[StoredBackup]:
+        return [each for each in await self._store.stored() if is_valid_name(each.name)]
+
+    async def list_sizes(self) -> dict[str, int]:
+        return {each.name: each.size_bytes for each in await self.stored()}
+
+    async def list_folders(self) -> list[str]:
+        return sorted(filter(is_valid_name, await self._store.list_folders()))
+
+    async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
+        await self._prepare()
+        await self._store.clear(names, is_own)
+
+    async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
+        await self._prepare()
+        return await write_stored(self._store, name, pieces, self._derive_key(name))
+
+    async def put(self, name: str, data: bytes) -> int:
+        return await write_bytes(self, name, data)
+
+    async def remove(self, name: str) -> None:
+        await self.remove_many([name])
+
+    async def remove_many(self, names: Sequence[str]) -> None:
+        if names:
+            await self._prepare()
+            await self._store.remove_many([_check_name(name) for name in names])
+
+    @asynccontextmanager
+    async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        async with self.read_blocking(name) as blocking, aclosing(in_turn(blocking)) as pieces:
+            yield pieces
+
+    @asynccontextmanager
+    async def read_blocking(self, name: str) -> AsyncIterator[Iterator[bytes]]:
+        """Like `read`, for a consumer in a worker thread."""
+        key = self._derive_key(name)
+        async with AsyncExitStack() as stack:
+            try:
+                pieces = await stack.enter_async_context(self._store.read(name))
+            except ObjectMissing:
+                raise ObjectLost(f"{self.describe(name)} is missing") from None
+            yield self._decrypt(name, cast(IO[bytes], ThreadReader(pieces)), key)
+
+    async def get(self, name: str, most_bytes: int = MOST_BYTES) -> bytes:
+        if len(data := await read_start(self, name, most_bytes + 1)) > most_bytes:
+            raise RepositoryDamaged(f"{self.describe(name)} exceeds the limit of {most_bytes} bytes")
+        return data
+
+    def _decrypt(self, name: str, source: IO[bytes], key: sealing.Key) -> Iterator[bytes]:
+        damaged = f"{self.describe(name)} is damaged: it was truncated or modified"
+        if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
+            raise RepositoryDamaged(damaged)
+        try:
+            yield from sealing.opened(source, key)
+        except sealing.SealBroken as error:
+            raise RepositoryDamaged(damaged) from error
+
+    def _derive_key(self, name: str) -> sealing.Key:
+        path = f"{self._path}/{_check_name(name)}".encode()
+        secret = hashlib.blake2b(path, key=self._key, digest_size=32, person=b"hivemind-object").digest()
+        return sealing.Key(bytes(sealing.SALT_BYTES), secret)
+
+    async def _prepare(self) -> None:
+        if self._check is None:
+            raise StoreError(f"{self.describe('')} is read-only for this cluster")
+        if not self._is_prepared:
+            # Otherwise the folder could be created on the mount point of a disk that is not mounted.
+            await self._check()
+            await self._store.create_folder()
+            self._is_prepared = True

@@ -1,0 +1,56 @@
+"""A directory or a prefix in an S3 bucket, whose folders are stores."""
+
+from __future__ import annotations
+
+import os
+from abc import ABC, abstractmethod
+from pathlib import Path
+
+from consensus.model.backup import S3Target, Target
+from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups.s3_addresses import Resolve
+from runtime.volumes.backups.s3_store import S3Store
+
+
+class Location(ABC):
+    """`name` is the last part of its path, and `str` returns it as users write it."""
+
+    name: str
+
+    @abstractmethod
+    def open(self, *folders: str, expected_bytes: int = 0) -> DirectoryStore | S3Store:
+        """Return the objects in a folder below the location; "" is the location itself."""
+
+
+class DirectoryLocation(Location):
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.name = os.path.basename(os.path.abspath(path))
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def open(self, *folders: str, expected_bytes: int = 0) -> DirectoryStore:
+        return DirectoryStore(str(self._path), "/".join(filter(None, folders)))
+
+
+class S3Location(Location):
+    """Its stores share their connections."""
+
+    def __init__(self, target: S3Target, secret_key: str | None, resolve: Resolve | None = None) -> None:
+        self._top = S3Store(target, secret_key, "", resolve=resolve)
+        self._url = f"s3://{target.bucket}/{target.prefix}".removesuffix("/")
+        self.name = self._url.rpartition("/")[2]
+
+    def __str__(self) -> str:
+        return self._url
+
+    def open(self, *folders: str, expected_bytes: int = 0) -> S3Store:
+        return self._top.open_folder("/".join(filter(None, folders)), expected_bytes)
+
+
+def open_location(target: Target, secret_key: str | None, resolve: Resolve | None = None) -> Location:
+    """With `resolve`, requests to S3 go only to the addresses that it returns."""
+    if isinstance(target, S3Target):
+        return S3Location(target, secret_key, resolve)
+    return DirectoryLocation(Path(target.path))
