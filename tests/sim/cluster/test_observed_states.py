@@ -37,7 +37,12 @@ def test_containers_are_unknown_while_their_engine_is_down(simulate):
 def test_wait_points_out_an_exited_app_with_a_domain(simulate):
     cluster = simulate(nodes=1)
     routes = [{"domain": "shop.test", "port": 80}]
-    deploy(cluster, 1, {**WEB, "command": ["true"], "restart": {"policy": "no"}, "routes": routes}, running=False)
+    deploy(
+        cluster,
+        1,
+        {**WEB, "command": ["true"], "restart": {"policy": "no"}, "routes": routes, "ports": [{"container_port": 80}]},
+        running=False,
+    )
     assert "nothing serves shop.test" in run(cluster, 1, "wait", "web")
 
 
