@@ -88,6 +88,7 @@ class Content:
         now_s: Callable[[], float] = clock.now_s,
     ) -> None:
         self.blobs = Blobs(folder, lambda: section_of(fsm.state.settings, ImageSettings).min_free)
+        self.backup_lock = trio.Lock()
         self._node_id = nodes.node_id
         self._fsm = fsm
         self._proposer = proposer

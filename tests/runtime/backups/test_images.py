@@ -1,0 +1,54 @@
+"""The cluster's images in a backup repository."""
+
+import pytest
+from tests.support.repositories import make_repository
+
+from runtime.backups.images import list_blobs, load_images, prune_images, store_images
+from runtime.registry.blobs import digest_of
+from runtime.volumes.backups.store import StoreError
+from tests.runtime.registry.registries import Registries
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def world(tmp_path, nursery):
+    """Node n1 has two images, and n2 has none."""
+    registries = Registries(tmp_path, nursery)
+    await registries.join("n1")
+    for name in ("web", "api"):
+        await registries.nodes["n1"].push(name, name.encode())
+    (tmp_path / "repository").mkdir()
+    repository = await make_repository(tmp_path / "repository", "old")
+    versions = [registries.image(name).current for name in ("web:1", "api:1")]
+    return repository, registries.nodes["n1"], registries.nodes["n2"], versions
+
+
+async def test_blobs_are_stored_once_and_loaded_after_a_prune(world, tmp_path):
+    repository, source, target, (web, api) = world
+    await store_images(repository, source.content, [web])
+    source.content.blobs.remove(web.blobs)
+    await store_images(repository, source.content, [web, api])
+    await prune_images(repository, source.content, web.blobs.__contains__)
+    await load_images(repository, target.content, [web])
+    assert target.blobs == set(web.blobs)
+    with pytest.raises(StoreError, match="missing"):
+        await load_images(repository, target.content, [api])
+
+
+async def test_a_blob_that_is_damaged_on_its_node_is_not_stored_and_stops_no_other_image(world):
+    repository, source, _, (web, api) = world
+    source.content.blobs.path(digest_of(b"web")).write_bytes(b"wob")
+    with pytest.raises(StoreError, match="damaged"):
+        await store_images(repository, source.content, [web, api])
+    assert await list_blobs(repository) == {*web.blobs, *api.blobs} - {digest_of(b"web")}
+
+
+async def test_a_blob_that_is_damaged_in_the_repository_is_not_loaded(world, tmp_path):
+    repository, source, target, (web, _) = world
+    await store_images(repository, source.content, [web])
+    (file,) = tmp_path.glob(f"repository/**/*{digest_of(b'web')[-20:]}")
+    file.write_bytes(file.read_bytes()[:-1])
+    with pytest.raises(StoreError, match="damaged"):
+        await load_images(repository, target.content, [web])
+    assert digest_of(b"web") not in target.blobs
