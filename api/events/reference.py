@@ -120,6 +120,12 @@ class VolumeEvent(EventData, frozen=True, kw_only=True):
     node_id: str | None
 
 
+class StackBackupEvent(EventData, frozen=True, kw_only=True):
+    stack: str
+    point: str
+    message: str
+
+
 class BackupEvent(VolumeEvent, frozen=True, kw_only=True):
     schedule: str
     number: int
@@ -242,6 +248,9 @@ EVENTS: Mapping[str, tuple[type[Struct], str]] = {
     EventType.BACKUP_STARTED: (BackupEvent, "A schedule began a backup."),
     EventType.BACKUP_COMPLETED: (StoredBackupEvent, "A backup was stored; `size` is in bytes."),
     EventType.BACKUP_FAILED: (BackupEndEvent, "A backup failed."),
+    EventType.STACK_BACKUP_STARTED: (StackBackupEvent, "The backup of a stack began."),
+    EventType.STACK_BACKUP_COMPLETED: (StackBackupEvent, "A complete recovery point was stored."),
+    EventType.STACK_BACKUP_FAILED: (StackBackupEvent, "The backup of a stack failed."),
     EventType.VOLUME_DATA_MISSING: (VolumeEvent, "A node no longer has a volume's data."),
     EventType.VOLUME_RESET: (VolumeEvent, "A volume was reset, and starts empty."),
     EventType.VOLUME_MOVED: (VolumeMoveEvent, "A pooled volume moved to another node."),

@@ -11,6 +11,7 @@ address.py         floating addresses
 alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps: deploy, scale, restart, delete
 backup.py          scheduled backups
+backup_policy.py   the backup policy, and the backups of stacks
 batch.py           several commands that are applied together or not at all
 catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
@@ -75,6 +76,7 @@ from consensus.apply import (
     anonymous_volume,
     app,
     backup,
+    backup_policy,
     batch,
     catalog_source,
     certificate,
@@ -219,6 +221,16 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.EndDumpLoad: volume_data.end_load,
     commands.BeginVerification: backup.begin_verification,
     commands.EndVerification: backup.end_verification,
+    commands.SetBackupPolicy: backup_policy.set_policy,
+    commands.UpdateBackupPolicy: backup_policy.update_policy,
+    commands.DeleteBackupPolicy: backup_policy.delete_policy,
+    commands.SetStackBackupSettings: backup_policy.set_settings,
+    commands.RequestStackBackups: backup_policy.request,
+    commands.BeginStackBackup: backup_policy.begin,
+    commands.EndStackBackup: backup_policy.end,
+    commands.ForgetRecoveryPoint: backup_policy.forget_point,
+    commands.ForgetStackBackup: backup_policy.forget_stack,
+    commands.RecordStateUpload: backup_policy.record_upload,
     commands.ReportCopies: copy_record.report,
     commands.DeleteVolume: volume.delete,
     commands.SetVolumePolicy: volume_group.set_policy,

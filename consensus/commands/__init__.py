@@ -10,6 +10,7 @@ address.py         floating addresses
 alert.py           alerts; alert_receiver.py: who hears of them
 app.py             apps, as users change them
 backup.py          scheduled backups
+backup_policy.py   the backup policy, and the backups of stacks
 catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
 clock.py           what the leader mends after a clock was wrong
@@ -83,6 +84,18 @@ from consensus.commands.backup import (
     EndVerification,
     TriggerBackup,
     UpdateBackupSchedule,
+)
+from consensus.commands.backup_policy import (
+    BeginStackBackup,
+    DeleteBackupPolicy,
+    EndStackBackup,
+    ForgetRecoveryPoint,
+    ForgetStackBackup,
+    RecordStateUpload,
+    RequestStackBackups,
+    SetBackupPolicy,
+    SetStackBackupSettings,
+    UpdateBackupPolicy,
 )
 from consensus.commands.base import Command
 from consensus.commands.catalog_source import DeleteCatalogSource, SetCatalogSource
@@ -399,6 +412,16 @@ AnyCommand = (
     | EndBackup
     | BeginVerification
     | EndVerification
+    | SetBackupPolicy
+    | UpdateBackupPolicy
+    | DeleteBackupPolicy
+    | SetStackBackupSettings
+    | RequestStackBackups
+    | BeginStackBackup
+    | EndStackBackup
+    | ForgetRecoveryPoint
+    | ForgetStackBackup
+    | RecordStateUpload
     | CreateNetworkPolicy
     | UpdateNetworkPolicy
     | DeleteNetworkPolicy

@@ -41,6 +41,18 @@ from consensus.commands.backup import (
     TriggerBackup,
     UpdateBackupSchedule,
 )
+from consensus.commands.backup_policy import (
+    BeginStackBackup,
+    DeleteBackupPolicy,
+    EndStackBackup,
+    ForgetRecoveryPoint,
+    ForgetStackBackup,
+    RecordStateUpload,
+    RequestStackBackups,
+    SetBackupPolicy,
+    SetStackBackupSettings,
+    UpdateBackupPolicy,
+)
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.commands.catalog_source import DeleteCatalogSource, SetCatalogSource
 from consensus.commands.certificate import (
@@ -308,6 +320,8 @@ ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
 RECOVERY_ADVICE = 6
 """From this level on, the state has how far late WAL archives reach, and stored advice for lost data uses them."""
+BACKUP_POLICY = 6
+"""One policy backs up all stacks into a repository."""
 ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
 STACK_DEPLOYS = 6
@@ -478,6 +492,16 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     DeleteCatalogSource: CATALOG,
     StepCaRotation: 5,
     EndVerification: VERIFIED_BACKUPS,
+    SetBackupPolicy: BACKUP_POLICY,
+    UpdateBackupPolicy: BACKUP_POLICY,
+    DeleteBackupPolicy: BACKUP_POLICY,
+    SetStackBackupSettings: BACKUP_POLICY,
+    RequestStackBackups: BACKUP_POLICY,
+    BeginStackBackup: BACKUP_POLICY,
+    EndStackBackup: BACKUP_POLICY,
+    ForgetRecoveryPoint: BACKUP_POLICY,
+    ForgetStackBackup: BACKUP_POLICY,
+    RecordStateUpload: BACKUP_POLICY,
     StopForHandover: 4,
     FinishHandover: 4,
     ReleaseJob: SCHEDULED_SERVICES,
@@ -695,6 +719,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DATABASE_AT_RISK: OBSERVED_DATABASES,
     AlertKind.UNRESOLVED_SECRET: 6,
     AlertKind.DAEMON_RESTARTING: 6,
+    AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,
     AlertKind.OUT_OF_MEMORY: 6,
     AlertKind.TARGET_SHARED: 6,
 }

@@ -55,6 +55,7 @@ tls_settings.py      whom the cluster trusts when it connects to other servers
 secret_references.py  what stands for a secret value in the texts of a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 recovery_point.py    the recovery points in a backup repository, and their retention
+backup_policy.py     the cluster's backup policy, and the backups of each stack
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 database.py          apps that are databases, whose commits a copy confirms
 server_options.py    the settings on the command line of a PostgreSQL server

@@ -68,6 +68,7 @@ class AlertKind(enum.StrEnum):
     DATABASE_AT_RISK = "database-at-risk"
     UNRESOLVED_SECRET = "unresolved-secret"
     DAEMON_RESTARTING = "daemon-restarting"
+    STACK_BACKUP_FAILED = "stack-backup-failed"
     OUT_OF_MEMORY = "out-of-memory"
     TARGET_SHARED = "target-shared"
 

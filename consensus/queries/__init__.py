@@ -56,4 +56,5 @@ volume_moves.py     what a node that is drained, removed or deleted still has of
 writers.py          which tasks may write to a volume at the same time
 domain_health.py    which domains fail, and since which deployment
 protection.py       whether copies or backups protect the data of apps
+stack_backups.py    what the backup policy covers, when each stack is due, and which data has no backup
 """

@@ -63,6 +63,11 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
             yield from _list_key_namespaces(state, "volumes", command.volume.cloned_from or "")
         case commands.SetVolumePolicy():
             yield from _list_key_namespaces(state, "volumes", command.policy.volume)
+        case commands.SetStackBackupSettings() | commands.ForgetRecoveryPoint():
+            yield command.stack
+        case commands.RequestStackBackups():
+            yield from command.stacks
+            yield from [None] if command.with_state else []
         case commands.CreateBackupSchedule():
             yield from _list_key_namespaces(state, "volumes", command.spec.volume)
         case commands.UpdateBackupSchedule():

@@ -54,7 +54,7 @@ CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
 VERBS = ("read", "create", "update", "delete", "exec")
 RESOURCES = (
     "apps", "jobs", "containers", "logs", "services", "volumes", "secrets", "config-files", "certificates",
-    "deployments", "alerts", "events",
+    "deployments", "alerts", "events", "backups",
     "nodes", "cluster", "metrics", "users", "roles", "groups", "api-keys", "audit",
     "network-policies", "images", "security-policies", "tenants", "alert-receivers", "silences",
     "cloud-providers", "cloud-instances", "node-pools", "addresses", "login-providers",

@@ -22,6 +22,7 @@ from consensus.model.app import App, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import AuditRecord, ExportMark
 from consensus.model.backup import BackupSchedule
+from consensus.model.backup_policy import POLICY_ID, BackupPolicy, StackBackup
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.certificate import AcmeAccount, Certificate
 from consensus.model.cloud_machine import CloudMachine
@@ -214,6 +215,10 @@ class State(Struct, frozen=True, kw_only=True):
     databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
     catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
     image_rollbacks: Annotated[Map[str, RolledBackImages], Table(key="app", level=6)] = Map()
+    backup_policies: Annotated[Map[str, BackupPolicy], Table(key="id", level=6)] = Map()
+    stack_backups: Annotated[
+        Map[str, StackBackup], Table(key="stack", kind="stack-backup", namespace=lambda _, row: row.stack, level=6)
+    ] = Map()
     responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
     stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
 
@@ -280,6 +285,10 @@ class State(Struct, frozen=True, kw_only=True):
         """Yield the tasks placed on `node_id`, including ended attempts, in no particular order."""
         for index in (self.task_ids_by_node, self.ended_task_ids_by_node):
             yield from (self.tasks[task_id] for task_id in index.get(node_id, _NONE))
+
+    @property
+    def backup_policy(self) -> BackupPolicy | None:
+        return self.backup_policies.get(POLICY_ID)
 
     @property
     def workloads(self) -> frozenset[str]:

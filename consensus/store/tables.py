@@ -54,6 +54,8 @@ def find_namespace(state: State, table: str, key: str) -> str | None:
 def list_keys(state: State, table: str, *namespaces: str) -> list[str]:
     """Return the sorted keys of the rows of `table` that are in `namespaces`. Raises KeyError for the tables of tasks,
     runs and alerts."""
+    if table == "stack_backups":
+        return sorted(name for name in set(namespaces) if name in state.stack_backups)
     if table == "backup_schedules":
         return state.find(lookups.SCHEDULES_BY_VOLUME, *list_keys(state, "volumes", *namespaces))
     return state.find(lookups.PREVIEWS_BY_STACK if table == "previews" else lookups.IN_NAMESPACE[table], *namespaces)

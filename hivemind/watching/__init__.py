@@ -3,6 +3,7 @@
 A wait that fails prints why, and exits or raises. It needs no running command.
 
 app_progress.py         waits for the replicas of an app
+backup_progress.py      waits for the backups of stacks
 changes.py              shows what a deploy has changed, and waits for it
 connection.py           what a wait needs of its caller
 deployment_progress.py  waits for a deployment and for the replicas that it started, or undoes it

@@ -1,6 +1,9 @@
 """Commands that back up and restore whole stacks.
 
 backup.py   the group ``hivemind backup``
+policy.py   ``init``, ``set``, ``passphrase`` and ``disable``
+points.py   ``run``, ``ls`` and ``rm``
+status.py   ``status``
 export.py   ``hivemind backup export``
 options.py  the flags for a location, its passphrase and a recovery point
 """

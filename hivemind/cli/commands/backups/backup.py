@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from hivemind.cli.commands.backups import points, policy, status
 from hivemind.cli.commands.backups.export import export
 
 
@@ -12,4 +13,12 @@ def backup() -> None:
     """Back up and restore stacks with their data."""
 
 
+backup.add_command(policy.init)
+backup.add_command(policy.set_settings)
+backup.add_command(policy.change_passphrase)
+backup.add_command(policy.disable)
+backup.add_command(points.run)
+backup.add_command(points.list_points)
+backup.add_command(points.remove_points)
+backup.add_command(status.status)
 backup.add_command(export)

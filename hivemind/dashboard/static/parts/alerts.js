@@ -59,6 +59,7 @@ export const REMEDIES = {
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
   "address-stuck": ["Check the cloud provider's error message, or assign the address to a node in its console.", "machines"],
   "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
+  "stack-backup-failed": ["Correct the cause, then run the backup again. Earlier recovery points are kept.", "volumes"],
   "backup-failed": ["Check the target of its schedule, and the secret.", "backups"],
   "job-failed": ["Check the run's logs for the cause. The alert ends with the next successful run.", "jobs"],
   "pipeline-failed": ["Check the run's log for the step that failed.", "pipelines"],

@@ -1,0 +1,131 @@
+"""The backup policy, and the backups of stacks. A stack has at most one running backup."""
+
+from __future__ import annotations
+
+from msgspec.structs import asdict, replace
+
+from consensus import commands
+from consensus.apply import alert
+from consensus.apply.draft import Draft
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.backup_policy import POLICY_ID, BackupPolicy, PointResult, PointRun, StackBackup
+from consensus.model.event import EventType
+from consensus.model.recovery_point import make_point_id
+from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.stack_backups import NO_POLICY, explain_suspension, get_stack_backup, is_covered
+
+_FAILED = AlertKind.STACK_BACKUP_FAILED
+
+
+def set_policy(draft: Draft, command: commands.SetBackupPolicy) -> AnyOutcome:
+    known = draft.state.backup_policy
+    if known is not None and known.repository_id == command.repository_id:
+        draft.put(replace(known, access=command.access, settings=command.settings))
+    else:
+        _forget_results(draft)
+        draft.put(BackupPolicy(**asdict(command), created_at_s=draft.time_s))
+    return Done()
+
+
+def update_policy(draft: Draft, command: commands.UpdateBackupPolicy) -> AnyOutcome:
+    if (known := draft.state.backup_policy) is None:
+        return conflict(NO_POLICY)
+    draft.put(replace(known, settings=command.settings))
+    return Done()
+
+
+def delete_policy(draft: Draft, _command: commands.DeleteBackupPolicy) -> AnyOutcome:
+    if draft.state.backup_policy is None:
+        return conflict(NO_POLICY)
+    _forget_results(draft)
+    draft.delete(BackupPolicy, POLICY_ID)
+    return Done()
+
+
+def _forget_results(draft: Draft) -> None:
+    for stack, row in sorted(draft.state.stack_backups.items()):
+        draft.put(StackBackup(stack=stack, settings=row.settings, next_number=row.next_number))
+        alert.resolve_kind(draft, _FAILED, stack)
+
+
+def forget_cluster(draft: Draft) -> None:
+    """Drop the work of the cluster from whose state a new one is restored."""
+    for _, row in sorted(draft.state.stack_backups.items()):
+        draft.put(replace(row, running=None, is_requested=False))
+
+
+def set_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
+    draft.put(replace(get_stack_backup(draft.state, command.stack), settings=command.settings))
+    return Done()
+
+
+def request(draft: Draft, command: commands.RequestStackBackups) -> AnyOutcome:
+    policy = draft.state.backup_policy
+    if (reason := explain_suspension(draft.state)) or policy is None:
+        return conflict(reason)
+    for stack in command.stacks:
+        if not is_covered(draft.state, stack):
+            return not_found("stack", stack)
+        draft.put(replace(get_stack_backup(draft.state, stack), is_requested=True))
+    if command.with_state:
+        draft.put(replace(policy, uploads=replace(policy.uploads, requested=policy.uploads.requested + 1)))
+    return Done()
+
+
+def begin(draft: Draft, command: commands.BeginStackBackup) -> AnyOutcome:
+    row, cluster = get_stack_backup(draft.state, command.stack), draft.state.cluster
+    if (reason := explain_suspension(draft.state)) or cluster is None:
+        return conflict(reason)
+    if row.running is not None or command.number != row.next_number:
+        return conflict(f"backup {command.number} of stack {row.stack} is not the next one")
+    point = make_point_id(draft.time_s, f"{cluster.id} {row.stack} {draft.index}")
+    run = PointRun(number=command.number, point=point, started_at_s=draft.time_s)
+    draft.put(replace(row, running=run, next_number=run.number + 1, is_requested=False))
+    _emit(draft, EventType.STACK_BACKUP_STARTED, row.stack, point, "")
+    return Done()
+
+
+def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
+    row, report, stack = get_stack_backup(draft.state, command.stack), command.report, command.stack
+    if row.running is None or row.running.point != command.point:
+        return conflict(f"backup {command.point} of stack {stack} is not running")
+    result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
+    if not report.error:
+        draft.put(replace(row, running=None, last=result, last_good=result, failures=0))
+        _emit(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
+        alert.resolve_kind(draft, _FAILED, stack)
+        return Done()
+    draft.put(replace(row, running=None, last=result, failures=row.failures + 1))
+    _emit(draft, EventType.STACK_BACKUP_FAILED, stack, result.point, report.error)
+    if row.failures or not report.is_interrupted:
+        message = f"the backup of stack {stack} failed: {report.error}. `hivemind backup run {stack}` tries again"
+        alert.raise_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+    return Done()
+
+
+def forget_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutcome:
+    row = get_stack_backup(draft.state, command.stack)
+    if row.last_good is not None and row.last_good.point == command.point:
+        draft.put(replace(row, last_good=None))
+    return Done()
+
+
+def forget_stack(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcome:
+    if command.stack in draft.state.stack_backups and not is_covered(draft.state, command.stack):
+        alert.resolve_kind(draft, _FAILED, command.stack)
+        draft.delete(StackBackup, command.stack)
+    return Done()
+
+
+def record_upload(draft: Draft, command: commands.RecordStateUpload) -> AnyOutcome:
+    if (policy := draft.state.backup_policy) is None:
+        return conflict(NO_POLICY)
+    known = policy.uploads
+    handled = min(known.requested, max(known.handled, command.handled))
+    stored_at_s = known.stored_at_s if command.error else draft.time_s
+    draft.put(replace(policy, uploads=replace(known, handled=handled, stored_at_s=stored_at_s, error=command.error)))
+    return Done()
+
+
+def _emit(draft: Draft, event_type: EventType, stack: str, point: str, message: str) -> None:
+    draft.emit(event_type, [f"stack-backup/{stack}"], stack=stack, point=point, message=message)

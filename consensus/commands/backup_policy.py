@@ -1,0 +1,66 @@
+"""The backup policy, and the backups of stacks."""
+
+from __future__ import annotations
+
+from consensus.commands.base import Command
+from consensus.model.backup_policy import PointReport, PolicySettings, StackBackupSettings
+from consensus.model.recovery_point import RepositoryAccess
+
+
+class SetBackupPolicy(Command, frozen=True):
+    """Creates or replaces the policy. With another repository, no stack has a backup yet."""
+
+    access: RepositoryAccess
+    repository_id: str
+    settings: PolicySettings = PolicySettings()
+
+
+class UpdateBackupPolicy(Command, frozen=True):
+    settings: PolicySettings
+
+
+class DeleteBackupPolicy(Command, frozen=True):
+    """Stops all backups. The repository stays as it is."""
+
+
+class SetStackBackupSettings(Command, frozen=True):
+    stack: str
+    settings: StackBackupSettings
+
+
+class RequestStackBackups(Command, frozen=True):
+    """Has the leader back up stacks as soon as possible, and `with_state` the cluster state, too."""
+
+    stacks: tuple[str, ...]
+    with_state: bool = False
+
+
+class BeginStackBackup(Command, frozen=True):
+    stack: str
+    number: int
+
+
+class EndStackBackup(Command, frozen=True):
+    stack: str
+    point: str
+    report: PointReport
+
+
+class ForgetRecoveryPoint(Command, frozen=True):
+    """A user deletes a recovery point, so it no longer counts as the stack's last good backup."""
+
+    stack: str
+    point: str
+
+
+class ForgetStackBackup(Command, frozen=True):
+    """Deletes the row of a stack that is no longer covered. Its recovery points stay."""
+
+    stack: str
+
+
+class RecordStateUpload(Command, frozen=True):
+    """An upload of the cluster state has ended. `handled` is `StateUploads.requested` of the uploaded state."""
+
+    handled: int
+    error: str = ""

@@ -1,0 +1,135 @@
+"""The cluster's backup policy, and the backups of each stack under it.
+
+The unit of a backup is a namespace. It is called a stack here, also if it has only loose apps, jobs and volumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from consensus.model.quantity import Duration, duration_problems, duration_s
+from consensus.model.recovery_point import Consistency, PointRetention, RepositoryAccess
+from consensus.model.schedule import schedule_problems
+
+POLICY_ID = "cluster"
+OFF = "off"
+"""In place of a schedule: no automatic backups."""
+_LONGEST_FREEZE_S = 60.0
+
+Schedule = Annotated[str, Meta(min_length=1, max_length=200)]
+TimeZone = Annotated[str, Meta(min_length=1, max_length=64)]
+Exclusions = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=4096)], ...], Meta(max_length=1000)]
+
+
+class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """When backups are made, and which are kept."""
+
+    schedule: Schedule = "0 3 * * *"
+    time_zone: TimeZone = "UTC"
+    keep: PointRetention = PointRetention()
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        yield from schedule_problems("@daily" if self.schedule == OFF else self.schedule, self.time_zone)
+
+
+class StateUploads(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The uploads of the cluster state. One is due while `requested`, a counter, is above `handled`.
+
+    `error` is that of the last attempt, and `stored_at_s` the time of the last success.
+    """
+
+    requested: int = 0
+    handled: int = 0
+    stored_at_s: float | None = None
+    error: str = ""
+
+
+class BackupPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The only row of its table. `created_at_s` is when the cluster began to use this repository."""
+
+    id: str = POLICY_ID
+    access: RepositoryAccess
+    repository_id: str
+    settings: PolicySettings = PolicySettings()
+    created_at_s: float
+    uploads: StateUploads = StateUploads()
+
+
+class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """How the backups of one stack differ from the policy.
+
+    Attributes:
+        schedule: a cron expression, or ``off``; by default the policy's schedule.
+        exclude: the names of volumes, and the host paths, that need no backup.
+        max_freeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
+    """
+
+    schedule: Schedule | None = None
+    exclude: Exclusions = ()
+    max_freeze: Duration = "2s"
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        if self.schedule is not None and self.schedule != OFF:
+            yield from schedule_problems(self.schedule, "UTC")
+        if found := list(duration_problems(self, ("max_freeze",), positive=("max_freeze",))):
+            yield from found
+        elif duration_s(self.max_freeze) > _LONGEST_FREEZE_S:
+            yield "max_freeze", f"expected at most {_LONGEST_FREEZE_S:g}s, got {self.max_freeze}"
+
+
+class PointRun(Struct, frozen=True, kw_only=True):
+    """A running backup. `point` is the id of the recovery point that it will write."""
+
+    number: int
+    point: str
+    started_at_s: float
+
+
+class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The result of a backup.
+
+    Attributes:
+        error: why there is no complete recovery point; "" if there is one.
+        is_interrupted: whether the cause of the error is likely to pass, such as a change of the leader.
+        is_stored: whether a recovery point was written. With an error it is incomplete.
+        volumes: how each volume was captured, by its bare name.
+        has_workloads: whether the stack had apps or jobs.
+    """
+
+    error: str = ""
+    is_interrupted: bool = False
+    is_stored: bool = False
+    warning: str = ""
+    volumes: dict[str, Consistency] = {}
+    has_workloads: bool = False
+    size_bytes: int = 0
+    added_bytes: int = 0
+
+
+class PointResult(PointRun, frozen=True, kw_only=True):
+    """A backup that has ended."""
+
+    ended_at_s: float
+    report: PointReport
+
+
+class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The backups of one stack. A stack without a row has these defaults.
+
+    Attributes:
+        is_requested: whether backup `next_number` should begin as soon as possible.
+        last_good: the latest result without an error.
+        failures: the number of consecutive failures.
+    """
+
+    stack: str
+    settings: StackBackupSettings = StackBackupSettings()
+    next_number: int = 1
+    is_requested: bool = False
+    running: PointRun | None = None
+    last: PointResult | None = None
+    last_good: PointResult | None = None
+    failures: int = 0

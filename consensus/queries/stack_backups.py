@@ -1,0 +1,159 @@
+"""What the backup policy covers, when each stack is due, and which data has no backup. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from consensus.model.app import App
+from consensus.model.backup_policy import OFF, PointResult, StackBackup
+from consensus.model.job import Job
+from consensus.model.namespace import short
+from consensus.model.schedule import next_due_s
+from consensus.model.volume import Volume
+from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
+from consensus.queries.stack_deploys import find_open_deploy
+from consensus.store import lookups
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+NO_POLICY = "backups are not set up: an admin can run `hivemind backup init LOCATION --passphrase-file FILE`"
+FIRST_DELAY_S = 300.0
+"""New stacks and volumes get their first backup after this time, in which applications set themselves up."""
+_RETRY_FIRST_S = 60.0
+_RETRY_MOST_S = 3600.0
+_CLOCK_SLACK_S = 60.0
+_CONTENT_TABLES = ("apps", "jobs", "volumes")
+_SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/", "/etc/timezone/")
+
+
+def get_stack_backup(state: State, stack: str) -> StackBackup:
+    return state.stack_backups.get(stack) or StackBackup(stack=stack)
+
+
+def is_covered(state: State, stack: str) -> bool:
+    """Return whether the namespace exists, and is not a temporary copy of another one."""
+    if stack in state.previews:
+        return False
+    return any(state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
+
+
+def list_stacks(state: State) -> list[str]:
+    names = {name for table in _CONTENT_TABLES for name in state.list_terms(lookups.IN_NAMESPACE[table])}
+    return sorted(name for name in names if is_covered(state, name))
+
+
+def list_workloads(state: State, stack: str) -> list[App | Job]:
+    return [getattr(state, table)[key] for table in ("apps", "jobs") for key in list_keys(state, table, stack)]
+
+
+def is_excluded(state: State, volume: Volume) -> bool:
+    return short(volume.name) in get_stack_backup(state, volume.namespace).settings.exclude
+
+
+def list_data_volumes(state: State, stack: str) -> list[Volume]:
+    """Return the volumes of any type that may hold data which needs a backup."""
+    volumes = (state.volumes[key] for key in list_keys(state, "volumes", stack))
+    return [each for each in volumes if each.is_writable_by_several and not is_excluded(state, each)]
+
+
+def list_captured_volumes(state: State, stack: str) -> list[Volume]:
+    """Return the volumes whose data a recovery point must have."""
+    return [each for each in list_data_volumes(state, stack) if each.type == "local" and _has_data(state, each)]
+
+
+def _has_data(state: State, volume: Volume) -> bool:
+    copy = find_live_copy(state, volume.name, volume.node_id)
+    return volume.node_id is not None and (copy is None or copy.status != "new")
+
+
+def find_last_point(state: State, volume: Volume) -> PointResult | None:
+    """Return the stack's last good backup, if that has the volume, and not an earlier one of the same name."""
+    good = get_stack_backup(state, volume.namespace).last_good
+    has_volume = good is not None and short(volume.name) in good.report.volumes
+    return good if good is not None and has_volume and good.ended_at_s >= volume.created_at_s else None
+
+
+def get_schedule(state: State, stack: str) -> str:
+    policy = state.backup_policy
+    return OFF if policy is None else get_stack_backup(state, stack).settings.schedule or policy.settings.schedule
+
+
+def is_removed(state: State, stack: str) -> bool:
+    """Return whether only the volumes of a stack are left. New points would displace those that can start it again."""
+    good = get_stack_backup(state, stack).last_good
+    return good is not None and good.report.has_workloads and not list_workloads(state, stack)
+
+
+def compute_due_s(state: State, stack: str, now_s: float) -> float:
+    """Return the Unix time of the stack's next automatic backup; infinity for never."""
+    policy, row, schedule = state.backup_policy, get_stack_backup(state, stack), get_schedule(state, stack)
+    if policy is None or schedule == OFF or is_removed(state, stack):
+        return math.inf
+    volumes, last = list_captured_volumes(state, stack), row.last
+    if last is None:
+        created = [*(each.created_at_s for each in volumes), *(w.created_at_s for w in list_workloads(state, stack))]
+        return max(policy.created_at_s, min(created, default=math.inf) + FIRST_DELAY_S)
+    if last.ended_at_s > now_s + _CLOCK_SLACK_S:
+        return now_s  # A clock was ahead. Waiting for that time could take years.
+    scheduled_s = next_due_s(schedule, policy.settings.time_zone, last.ended_at_s)
+    if not last.report.is_stored:
+        return min(scheduled_s, last.ended_at_s + min(_RETRY_MOST_S, _RETRY_FIRST_S * 2.0 ** min(row.failures - 1, 10)))
+    new = (each for each in volumes if not row.failures and find_last_point(state, each) is None)
+    return min([scheduled_s, *(max(each.created_at_s, last.ended_at_s) + FIRST_DELAY_S for each in new)])
+
+
+def explain_suspension(state: State) -> str:
+    """Return why nothing is written to a repository; "" if backups are made."""
+    if state.is_rehearsal:
+        return "this cluster is a rehearsal of a restore, so it never writes to the repository"
+    return NO_POLICY if state.backup_policy is None else ""
+
+
+def explain_delay(state: State, stack: str) -> str:
+    """Return what a backup must wait for, because the stack's code and data may not match meanwhile; else ""."""
+    if (deploy := find_open_deploy(state, stack)) is not None:
+        return f"deploy {deploy.number} is in progress"
+    for key in list_keys(state, "databases", stack):
+        if (upgrade := state.databases[key].upgrade) is not None and upgrade.is_active:
+            return f"database {short(key)} is being upgraded"
+    for volume in list_captured_volumes(state, stack):
+        if (copy := find_live_copy(state, volume.name, volume.node_id)) is not None and copy.load is not None:
+            return f"a dump is being loaded into volume {short(volume.name)}"
+    return ""
+
+
+def explain_unreadable(state: State, volume: Volume) -> str:
+    """Return why one of `list_captured_volumes` cannot be read now; "" if it can."""
+    copy = find_live_copy(state, volume.name, volume.node_id)
+    if copy is not None and copy.status == "missing":
+        return f"the data of volume {short(volume.name)} is missing on node {volume.node_id}"
+    if is_away(state, volume.node_id or ""):
+        return f"node {volume.node_id} of volume {short(volume.name)} is not available"
+    return ""
+
+
+def list_uncovered(state: State, stack: str) -> Iterator[tuple[str, str]]:
+    """Yield the data that recovery points never have, with the reason. Data that a user has excluded is left out."""
+    for volume in list_data_volumes(state, stack):
+        if volume.type != "local":
+            yield short(volume.name), f"volumes of type {volume.type} are not backed up"
+        elif len(list_live_copies(state, volume.name)) > 1:
+            yield short(volume.name), f"each node has its own data, and only node {volume.node_id} is backed up"
+    containers = (each for row in list_workloads(state, stack) for each in (row.spec, *row.spec.side_containers))
+    paths = {bind.host_path for each in containers for bind in each.binds if not bind.read_only}
+    for path in sorted(paths.difference(get_stack_backup(state, stack).settings.exclude)):
+        if not f"{path}/".startswith(_SYSTEM_PATHS):
+            yield path, "host paths are not backed up"
+
+
+def map_unprotected(state: State, stack: str) -> dict[str, str]:
+    """Return the volumes and host paths that have no good backup, neither by the policy nor by their own schedule."""
+    reason = "backups are not set up" if state.backup_policy is None else "no backup has succeeded yet"
+    missing = {
+        short(volume.name): reason
+        for volume in list_captured_volumes(state, stack)
+        if find_last_point(state, volume) is None
+        and not any(each.last_good for each in state.list_backup_schedules(volume.name))
+    }
+    return dict(list_uncovered(state, stack)) | missing
