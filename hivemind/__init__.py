@@ -14,6 +14,7 @@ reboots/        reboots machines one at a time
 installation/   gives the program to other machines, and replaces it by another
 upgrade/        upgrades all nodes to the program of one
 lifecycle/      founding, joining, leaving, removal
+backups/        the leader's share in the backups of stacks
 recovery/       backups and stopped nodes
 certificates/   certificates of domains
 credentials/    certificates, keys and passwords while the node runs

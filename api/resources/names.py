@@ -37,6 +37,7 @@ _RESOURCES = {
     "kept_copies": "volumes",
     "pipelines": "apps",
     "runs": "jobs",
+    "stack_backups": "backups",
     "tasks": "containers",
 }
 """Table → resource in its permissions, if the names differ."""

@@ -19,6 +19,7 @@ containers.py        containers; container_files.py: copies their files;
                      exec.py: commands in them, and connections to their ports, over a WebSocket
 services.py          services
 volumes.py           volumes; volume_data.py: their data; backup_schedules.py: their scheduled backups
+backups.py           the backups of stacks, and their recovery points; backup_policy.py: the policy
 volume_copies.py     the copies of volumes on other nodes; volume_moves.py: moves while apps run
 volume_files.py      single files of a volume
 databases.py         databases: their protection, restores to a point in time, and major upgrades

@@ -3,6 +3,7 @@
 address.py         floating addresses, with the nodes that hold them
 app.py             apps; image_update.py: the last look at their tags
 backup.py          backup schedules
+stack_backup.py    the backup policy, the backups of stacks, and recovery points
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools
 container.py       containers, which are the state's tasks
 database.py        databases, with their protection and their archives

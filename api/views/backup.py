@@ -19,6 +19,7 @@ from consensus.model.backup import (
     Retention,
     S3Place,
     S3Target,
+    Target,
 )
 from consensus.model.namespace import in_command, short
 from consensus.model.schedule import next_due_s
@@ -127,8 +128,11 @@ def warn_of_retention(spec: BackupTiming, namespace: str) -> list[str]:
     return [f"backup schedule {short(spec.name)} has no retention, so its target fills up; `{command}` sets one"]
 
 
-def _target_text(spec: BackupSpec) -> str:
-    target = spec.target
+def hide_secret_key(target: Target) -> DirectoryTarget | S3Body:
+    return S3Body(**same_fields(S3Place, target)) if isinstance(target, S3Target) else target
+
+
+def describe_target(target: Target) -> str:
     if isinstance(target, S3Target):
         return f"s3://{target.bucket}/{target.prefix}" + ("" if target.endpoint is None else f" at {target.endpoint}")
     return target.path
@@ -156,7 +160,7 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         schedule=spec.schedule,
         time_zone=spec.time_zone,
         contents="files" if spec.dump is None else spec.dump.kind,
-        target=_target_text(spec),
+        target=describe_target(spec.target),
         encrypted=spec.passphrase_sealed is not None,
         suspended=spec.suspended,
         status=_status(schedule.running, last) or "waiting",
@@ -188,11 +192,8 @@ def backup_schedule_detail(state: State, schedule: BackupSchedule) -> BackupSche
 
 
 def _without_secrets(spec: BackupSpec) -> ScheduleBody:
-    target: DirectoryTarget | S3Body | S3Target = spec.target
-    if isinstance(target, S3Target):
-        target = S3Body(**same_fields(S3Place, target))
     fields = {**same_fields(BackupTiming, spec), "name": short(spec.name), "volume": short(spec.volume)}
-    return ScheduleBody(**fields, target=target, dump=spec.dump)
+    return ScheduleBody(**fields, target=hide_secret_key(spec.target), dump=spec.dump)
 
 
 def _result_item(result: BackupResult) -> BackupResultItem:

@@ -15,6 +15,8 @@ from consensus.model.recovery_point import Consistency, PointRetention, Reposito
 from consensus.model.schedule import schedule_problems
 
 POLICY_ID = "cluster"
+POLICY_ARCHIVE = "@policy"
+"""Names the WAL archive in the repository among those of backup schedules, which cannot have such a name."""
 OFF = "off"
 """In place of a schedule: no automatic backups."""
 _LONGEST_FREEZE_S = 60.0

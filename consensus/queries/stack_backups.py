@@ -88,7 +88,7 @@ def is_removed(state: State, stack: str) -> bool:
 def compute_due_s(state: State, stack: str, now_s: float) -> float:
     """Return the Unix time of the stack's next automatic backup; infinity for never."""
     policy, row, schedule = state.backup_policy, get_stack_backup(state, stack), get_schedule(state, stack)
-    if policy is None or schedule == OFF or is_removed(state, stack):
+    if policy is None or state.is_rehearsal or schedule == OFF or is_removed(state, stack):
         return math.inf
     volumes, last = list_captured_volumes(state, stack), row.last
     if last is None:

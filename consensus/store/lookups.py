@@ -260,6 +260,7 @@ KEPT_COPIES_BY_VOLUME: Lookup[str] = _declare(
 )
 """By the namespace and the bare name of the volume."""
 SCHEDULES_BY_VOLUME: Lookup[str] = _declare("backup_schedules", "volume", lambda _, row: (row.spec.volume,))
+RUNNING_BACKUPS: Lookup[str] = _declare("stack_backups", "run", lambda _, row: (True,) if row.running else ())
 IMAGES_BY_DIGEST: Lookup[str] = _declare(
     "cluster_images", "digest", lambda _, row: ((row.namespace, version.digest) for version in row.versions)
 )

@@ -19,6 +19,9 @@ NOUNS = (
 """Paths of lists whose rows have names, which are unique in their namespace."""
 OTHERS = (
     "/alerts",
+    "/backups/points",
+    "/backups/run",
+    "/backups/stacks",
     "/catalog/install",
     "/catalog/installed",
     "/catalog/sources",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.task import Task, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from hivemind.node.core import NodeCore
@@ -21,6 +22,9 @@ from hivemind.node.volume_watch import VolumeWatch
 from membership import Membership
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
+from runtime.backups.capture.node import NodeCaptures
+from runtime.backups.capture.session import CaptureDeps
+from runtime.backups.opening import Repositories
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.databases.helpers import Helpers
@@ -159,7 +163,7 @@ class ContainerParts:
             unseal=keys.member_keys.unseal,
             urls=urls,
             commands=dump_commands,
-            find_witness=lambda spec: self.databases.find_witness(spec),
+            find_witness=lambda spec: self.databases.find_witness(spec.volume, spec.name),
             slots=slots,
             verify_archive=lambda schedule, check: self.databases.verify_archive(schedule, check),
         )
@@ -176,6 +180,19 @@ class ContainerParts:
         self.backup_runner = BackupRunner(
             node_id, fsm, core.proposer, backups, caught_up, slots=slots, crashes=core.crashes.count
         )
+        self.repositories = Repositories(lambda: fsm.state, keys.member_keys.unseal, urls)
+        self.backup_slots = self.backup_runner.slots
+        capture_deps = CaptureDeps(
+            node_id=node_id,
+            engine=core.engine,
+            data=volume_data,
+            dumps=dump_commands,
+            repositories=self.repositories,
+            slots=self.backup_slots,
+            scratch=config.data_dir,
+            find_witness=lambda volume: self.databases.find_witness(volume, POLICY_ARCHIVE),
+        )
+        self._captures = NodeCaptures(fsm, core.nodes, capture_deps)
         self._target_watch = TargetWatch(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         self.mirrors: NodeMirrors = NodeMirrors(
@@ -226,6 +243,7 @@ class ContainerParts:
             Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
             Part("backup-targets", self._target_watch.run, outbound=True),
+            Part("captures", self._captures.run, outbound=True),
             Part("volume-copies", self.mirrors.run),
             Part("databases", self.databases.run),
             Part("copy-watch", self.copy_watch.run),

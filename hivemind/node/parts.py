@@ -12,12 +12,15 @@ from __future__ import annotations
 
 from functools import partial
 
+from api.restores.contents import collect_contents
 from consensus import clock
 from consensus.model.setting import section_of
 from consensus.model.tls_settings import TlsSettings
 from hivemind.api_server.deploy_driver import DeployDriver
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
+from hivemind.backups.driver import BackupDriver
+from hivemind.backups.run import RunDeps
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
 from hivemind.credentials.token_keys import TokenKeys
 from hivemind.node.address_parts import AddressParts
@@ -51,6 +54,7 @@ from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
+from runtime.backups.images import store_images
 from runtime.gateway.client import ContainerGateway
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from runtime.supervision.supervisor import Part
@@ -155,6 +159,14 @@ class Parts:
             scan=self.images.scans.scan,
             wall_s=clock.now_s,
         )
+        backup_deps = RunDeps(
+            fsm=core.fsm,
+            nodes=core.nodes,
+            repositories=self.containers.repositories,
+            collect=partial(collect_contents, deps),
+            store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
+        )
+        self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, LeaderRaft(core.raft))
         self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
         self._reference_watcher = ReferenceWatcher(
             core.fsm, core.leader_proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
@@ -198,6 +210,7 @@ class Parts:
             Part("stack-deploys", self._deploy_driver.run),
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("image-updates", self._image_watcher.run, outbound=True),
+            Part("stack-backups", self._backup_driver.run, outbound=True),
             Part("owners", self._owner_watcher.run),
             Part("reference-alerts", self._reference_watcher.run),
             Part("reboots", self._reboots.run),

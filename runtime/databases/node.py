@@ -11,7 +11,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.model.backup import BackupSchedule, BackupSpec
+from consensus.model.backup import BackupSchedule
 from consensus.model.task import Task, TaskState
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_stream, list_volume_databases
@@ -117,10 +117,10 @@ class NodeDatabases:
     def _find_archivers(self, app: str) -> dict[str, Archiver]:
         return self._watches[app][1].archiving.archivers if app in self._watches else {}
 
-    async def find_witness(self, spec: BackupSpec) -> _Witness | None:
+    async def find_witness(self, volume: str, schedule: str) -> _Witness | None:
         """Return what makes the schedule's next backup a base backup; None if no running server archives to it."""
-        for database in list_volume_databases(self._fsm.state, spec.volume):
-            archiver = self._find_archivers(database.app).get(spec.name)
+        for database in list_volume_databases(self._fsm.state, volume):
+            archiver = self._find_archivers(database.app).get(schedule)
             if archiver is not None and (before := await archiver.read_moment()) is not None:
                 return _Witness(archiver, before)
         return None

@@ -143,6 +143,15 @@ class VolumeData:
                 raise failure
 
     @asynccontextmanager
+    async def reading(self, name: str) -> AsyncIterator[tuple[VolumeState, Path | None]]:
+        """Yield the live copy, which stays meanwhile, and a temporary directory if snapshots of it can be taken."""
+        with self._reading(name):
+            found, pool = await self.locate(name), self._provider.pool
+            with disk_errors(name):
+                is_writable = not os.statvfs(found.path).f_flag & os.ST_RDONLY
+            yield found, pool.root / "tmp" if pool and is_writable and await _fits_snapshot(name, found) else None
+
+    @asynccontextmanager
     async def _freezing(self, name: str, subvolume: Path) -> AsyncIterator[Path]:
         """Yield a snapshot of a pooled volume, and delete it afterwards. After a crash, the next daemon does."""
         assert self._provider.pool is not None

@@ -265,9 +265,8 @@ ANSWERS = {
     "plan ...": "`hivemind app plan -f FILE`",
     "log ...": "`hivemind logs {app}`",
     **dict.fromkeys(
-        ("restore|snapshot ...", "backup create|run|ls|list|restore ..."),
-        "`hivemind volume backup` is for data, `hivemind admin backup` for the cluster's state, and"
-        " `hivemind backup export` reads stored backups",
+        ("restore|snapshot ...", "backup create ..."),
+        "`hivemind backup run` backs up all stacks, and `hivemind backup --help` lists the ways to restore them",
     ),
     "ssh ...": "log in to a node's machine with your own ssh, at the address in `hivemind node ls`;"
     " `hivemind exec -it APP sh` starts a shell in a container",

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from hivemind.client import models
-from hivemind.client._async.operations import AsyncOperations
+from hivemind.client._async.operations import AsyncOperations, given
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.models import Page, Scalar
@@ -47,3 +49,35 @@ class AsyncBackupMethods(AsyncOperations):
     async def stored_backups(self, name: str, **query: Scalar) -> Page[models.StoredBackup]:
         """List the stored backups of a schedule, newest first."""
         return await self.list_of(f"/backup-schedules/{path_part(name)}/backups", "backups", models.StoredBackup, query)
+
+    async def stack_backups(self, **query: Scalar) -> Page[models.StackBackup]:
+        """List the last good backup of each stack, and the data that has none."""
+        return await self.list_of("/backups/stacks", "stacks", models.StackBackup, query)
+
+    async def stack_backups(self, name: str) -> models.StackBackup:
+        """Get the backup status and settings of a stack."""
+        return typed(await self.get(f"/backups/stacks/{path_part(name)}"), models.StackBackup)
+
+    async def set_backup_settings(
+        self,
+        name: str,
+        *,
+        schedule: str | None = None,
+        exclude: Sequence[str] | None = None,
+        max_freeze: str | int | float | None = None,
+    ) -> models.Done:
+        """Replace the backup settings of a stack."""
+        body = given({"schedule": schedule, "exclude": exclude, "max_freeze": max_freeze})
+        return typed(await self.put(f"/backups/stacks/{path_part(name)}", body), models.Done)
+
+    async def run_backups(self, *, stacks: Sequence[str] | None = None) -> models.RequestedBackups:
+        """Back up stacks now."""
+        return typed(await self.post("/backups/run", given({"stacks": stacks})), models.RequestedBackups)
+
+    async def recovery_points(self, **query: Scalar) -> Page[models.RecoveryPoint]:
+        """List the recovery points in the repository, newest first, also those of deleted stacks and other clusters."""
+        return await self.list_of("/backups/points", "points", models.RecoveryPoint, query)
+
+    async def delete_recovery_point(self, name: str, point_id: str) -> models.Done:
+        """Delete a recovery point for good."""
+        return typed(await self.delete(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}"), models.Done)

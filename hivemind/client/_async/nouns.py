@@ -7,6 +7,7 @@ from hivemind.client._async.access import AsyncAccessMethods
 from hivemind.client._async.addresses import AsyncAddressMethods
 from hivemind.client._async.app_requests import AsyncAppRequestMethods
 from hivemind.client._async.apps import AsyncAppMethods
+from hivemind.client._async.backup_policy import AsyncBackupPolicyMethods
 from hivemind.client._async.backups import AsyncBackupMethods
 from hivemind.client._async.catalog import AsyncCatalogMethods
 from hivemind.client._async.certificates import AsyncCertificateMethods
@@ -64,6 +65,7 @@ class AsyncNounMethods(
     AsyncVolumeMethods,
     AsyncVolumeFileMethods,
     AsyncSurvivalMethods,
+    AsyncBackupPolicyMethods,
     AsyncBackupMethods,
     AsyncDatabaseMethods,
     AsyncSecretMethods,

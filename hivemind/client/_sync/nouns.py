@@ -7,6 +7,7 @@ from hivemind.client._sync.access import SyncAccessMethods
 from hivemind.client._sync.addresses import SyncAddressMethods
 from hivemind.client._sync.app_requests import SyncAppRequestMethods
 from hivemind.client._sync.apps import SyncAppMethods
+from hivemind.client._sync.backup_policy import SyncBackupPolicyMethods
 from hivemind.client._sync.backups import SyncBackupMethods
 from hivemind.client._sync.catalog import SyncCatalogMethods
 from hivemind.client._sync.certificates import SyncCertificateMethods
@@ -64,6 +65,7 @@ class SyncNounMethods(
     SyncVolumeMethods,
     SyncVolumeFileMethods,
     SyncSurvivalMethods,
+    SyncBackupPolicyMethods,
     SyncBackupMethods,
     SyncDatabaseMethods,
     SyncSecretMethods,

@@ -9,6 +9,7 @@ addresses      addresses
 app_requests   app requests
 apps           containers, apps and deployments
 auth           auth
+backup_policy  backup policy
 backups        scheduled backups of volumes
 batch          several operations in one request
 catalog        the catalogue of templates
@@ -114,12 +115,21 @@ from hivemind.client.models.auth import (
     RecoveryCodes,
     TotpSecret,
 )
+from hivemind.client.models.backup_policy import (
+    BackupPolicyDetail,
+)
 from hivemind.client.models.backups import (
     BackupResult,
     BackupSchedule,
     BackupScheduleDetail,
     BackupStarted,
+    PointVolume,
+    RecoveryPoint,
+    RequestedBackups,
+    StackBackup,
+    StackBackupResult,
     StoredBackup,
+    UnprotectedData,
 )
 from hivemind.client.models.batch import (
     Operation,
@@ -370,6 +380,7 @@ __all__ = [
     "AuditRecord",
     "Autoscale",
     "Autoscaled",
+    "BackupPolicyDetail",
     "BackupResult",
     "BackupSchedule",
     "BackupScheduleDetail",
@@ -501,6 +512,7 @@ __all__ = [
     "PipelineLog",
     "PipelineRun",
     "PlannedReplica",
+    "PointVolume",
     "Port",
     "Preview",
     "PriorityClass",
@@ -513,11 +525,13 @@ __all__ = [
     "RebootState",
     "Recovery",
     "RecoveryCodes",
+    "RecoveryPoint",
     "RememberedEvent",
     "RemovedImage",
     "Replacement",
     "ReplicaContainer",
     "Replication",
+    "RequestedBackups",
     "Resources",
     "RestoreRange",
     "RestoreRanges",
@@ -544,6 +558,8 @@ __all__ = [
     "Silence",
     "SshKey",
     "Stack",
+    "StackBackup",
+    "StackBackupResult",
     "StackDeploy",
     "StackDeployChange",
     "StackDeployDetail",
@@ -576,6 +592,7 @@ __all__ = [
     "Tracing",
     "TracingExport",
     "Trigger",
+    "UnprotectedData",
     "UnwantedManifests",
     "Updated",
     "Upgrade",

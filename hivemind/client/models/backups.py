@@ -96,3 +96,95 @@ class StoredBackup(Struct, frozen=True, kw_only=True):
     name: str
     bytes: int
     warning: str | None = None
+
+
+class StackBackupResult(Struct, frozen=True, kw_only=True):
+    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning."""
+
+    number: int
+    status: str
+    point: str | None
+    started_at: datetime
+    finished_at: datetime
+    consistency: str | None
+    bytes: int
+    added_bytes: int
+    message: str
+
+
+class UnprotectedData(Struct, frozen=True, kw_only=True):
+    """A volume or a host path without a backup."""
+
+    name: str
+    reason: str
+
+
+class StackBackup(Struct, frozen=True, kw_only=True):
+    """The backups of a stack, or of the apps, jobs and volumes of another namespace.
+
+    Attributes:
+        status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
+        message: what a backup waits for, or the error or warning of the last one.
+        last_success_at: when the last good backup began.
+        last_point: the recovery point of that backup.
+        consistency: the weakest method of that backup; null without volumes.
+        done_bytes: how much of `total_bytes` the running backup has read.
+    """
+
+    name: str
+    namespace: str
+    status: str
+    message: str
+    last_success_at: datetime | None
+    last_point: str | None
+    consistency: str | None
+    next_backup_at: datetime | None
+    unprotected: list[UnprotectedData]
+    settings: dict[str, Any]
+    last: StackBackupResult | None
+    done_bytes: int | None = None
+    total_bytes: int | None = None
+
+
+class RequestedBackups(Struct, frozen=True, kw_only=True):
+    """Backups that will begin as soon as possible.
+
+    Attributes:
+        numbers: by stack. Its backup has ended when `last.number` has reached this number.
+        state: whether the cluster state is uploaded, too.
+    """
+
+    numbers: dict[str, int]
+    state: bool
+
+
+class PointVolume(Struct, frozen=True, kw_only=True):
+    """A volume in a recovery point."""
+
+    name: str
+    consistency: str
+    bytes: int
+    warning: str
+
+
+class RecoveryPoint(Struct, frozen=True, kw_only=True):
+    """A recovery point in the repository.
+
+    Attributes:
+        cluster_id: of the cluster that wrote it. A restored cluster has a new id.
+        complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
+        bytes: the size of its data.
+        added_bytes: what it has added to the repository.
+    """
+
+    id: str
+    stack: str
+    namespace: str
+    cluster_id: str
+    created_at: datetime
+    consistency: str | None
+    complete: bool
+    bytes: int
+    added_bytes: int
+    volumes: list[PointVolume]
+    uncovered: list[UnprotectedData]

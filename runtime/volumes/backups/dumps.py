@@ -107,12 +107,20 @@ class DumpCommands:
 
         The iterator ends only after the command has printed something and succeeded.
         """
-        mark = secrets.token_hex(16)
-        with self.reserve(spec.volume):
-            if (copy := find_live_copy(self._state(), spec.volume, self._node_id)) and copy.load:
-                raise VolumeBusy(f"volume {spec.volume!r} is being repaired after a restore that was cut off")
-            async with self._run(spec, task, lambda dump: build_dump_command(dump, mark)) as command:
-                yield _Output(command, mark.encode(), spec.compression, stderr)
+        async with self.dump_approved(spec.volume, self.check(spec, task), task, stderr, spec.compression) as pieces:
+            yield pieces
+
+    @asynccontextmanager
+    async def dump_approved(
+        self, volume: str, dump: Dump, task: Task, stderr: StderrTail, compression: Compression = "zstd"
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """As `dump`, for commands that may run in `task`, such as a preset that the cluster has chosen."""
+        mark, env = secrets.token_hex(16), build_environment(dump.preset, self._state().resolve_spec(task))
+        with self.reserve(volume):
+            if (copy := find_live_copy(self._state(), volume, self._node_id)) and copy.load:
+                raise VolumeBusy(f"volume {volume!r} is being repaired after a restore that was cut off")
+            async with self._start(task, build_dump_command(dump, mark), env) as command:
+                yield _Output(command, mark.encode(), compression, stderr)
 
     async def load(
         self, spec: BackupSpec, task: Task, output: AsyncIterator[bytes], size_bytes: int, stderr: StderrTail

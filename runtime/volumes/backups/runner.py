@@ -65,7 +65,7 @@ class BackupRunner:
         slots: int = 1,
         crashes: int = 0,
     ) -> None:
-        self._slots = Slots(slots)
+        self.slots = Slots(slots)
         self._pause_s = _PAUSES_S[min(crashes, len(_PAUSES_S) - 1)]
         self._interrupted: set[tuple[str, BackupRun]] | None = None
         self._resume_at_s = 0.0
@@ -104,7 +104,7 @@ class BackupRunner:
             log.warning("backup_postponed", schedule=schedule.name, pause_s=self._pause_s, reason="the daemon crashed")
             await trio.sleep_until(self._resume_at_s)
         turn.delay = f"node {self._node_id} was busy with other backups; give the schedule another time or timeout"
-        async with self._slots.take(min(PATIENCE_S, schedule.spec.timeout_s / 2)):
+        async with self.slots.take(min(PATIENCE_S, schedule.spec.timeout_s / 2)):
             turn.delay = ""
             yield
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 from msgspec.structs import replace
 
+from hivemind.cli.commands.backups.status import print_backup_summary
 from hivemind.cli.connection.link import are_local
 from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, pass_session
@@ -35,7 +36,7 @@ _ROOT_CAUSES = ("node-lost", "engine-unavailable", "disk-full")
 @click.command()
 @pass_session
 def status(session: Session) -> None:
-    """Show the health of the cluster, and its most urgent alerts."""
+    """Show the health of the cluster, its backups, and its most urgent alerts."""
     health = session.ask(lambda client: client.get("/health"))
     if session.output != "table":
         show(session.output, health)
@@ -56,8 +57,10 @@ def status(session: Session) -> None:
     if health["leader"] is None:
         print_remark("there is no leader: start the machines that are down, or see `hivemind help recovery`")
         print_remark("until then, apps on volumes with copies are fenced unless their node reaches all their copies")
-    elif any(health["alerts"].values()) and session.credentials is not None:
-        _print_alerts(session)
+    elif session.credentials is not None:
+        print_backup_summary(session)
+        if any(health["alerts"].values()):
+            _print_alerts(session)
 
 
 def _print_alerts(session: Session) -> None:

@@ -48,3 +48,39 @@ func (c *Client) VerifyBackup(ctx context.Context, name string) (*types.BackupSt
 func (c *Client) StoredBackups(ctx context.Context, name string, query Query) (*Page[types.StoredBackup], error) {
 	return list[types.StoredBackup](ctx, c, "/backup-schedules/"+part(name)+"/backups", "backups", query)
 }
+
+// StackBackups lists the last good backup of each stack, and the data that has none.
+func (c *Client) StackBackups(ctx context.Context, query Query) (*Page[types.StackBackup], error) {
+	return list[types.StackBackup](ctx, c, "/backups/stacks", "stacks", query)
+}
+
+// StackBackups gets the backup status and settings of a stack.
+func (c *Client) StackBackups(ctx context.Context, name string) (*types.StackBackup, error) {
+	return one[types.StackBackup](ctx, c, get, "/backups/stacks/"+part(name), nil)
+}
+
+// SetBackupSettings replaces the backup settings of a stack.
+func (c *Client) SetBackupSettings(
+	ctx context.Context, name string, backup *types.StackBackupSettings,
+) (*types.Done, error) {
+	return one[types.Done](ctx, c, put, "/backups/stacks/"+part(name), backup)
+}
+
+// RunBackups backs up stacks now.
+func (c *Client) RunBackups(ctx context.Context, stacks []string) (*types.RequestedBackups, error) {
+	body := struct {
+		Stacks []string `json:"stacks,omitempty"`
+	}{stacks}
+	return one[types.RequestedBackups](ctx, c, post, "/backups/run", body)
+}
+
+// RecoveryPoints lists the recovery points in the repository, newest first, also those of deleted stacks and other
+// clusters.
+func (c *Client) RecoveryPoints(ctx context.Context, query Query) (*Page[types.RecoveryPoint], error) {
+	return list[types.RecoveryPoint](ctx, c, "/backups/points", "points", query)
+}
+
+// DeleteRecoveryPoint deletes a recovery point for good.
+func (c *Client) DeleteRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
+	return one[types.Done](ctx, c, remove, "/backups/stacks/"+part(name)+"/points/"+part(pointID), nil)
+}

@@ -78,24 +78,6 @@ type BackupRetention struct {
 	rest string // of a newer server
 }
 
-// BackupTarget is part of what POST /backup-schedules takes.
-//   - directory: An existing directory on the volume's node, such as a mounted disk.
-//   - s3: An S3 target.
-type BackupTarget struct {
-	Type            string `json:"type"`
-	Path            string `json:"path,omitempty"`
-	Bucket          string `json:"bucket,omitempty"`
-	Prefix          string `json:"prefix,omitempty"`
-	Endpoint        string `json:"endpoint,omitempty"`
-	Region          string `json:"region,omitempty"`
-	AccessKeyID     string `json:"access_key_id,omitempty"`
-	AddressingStyle string `json:"addressing_style,omitempty"`
-	// SecretAccessKey: never returned. A change without it keeps the stored key if the access key id is the same.
-	SecretAccessKey string `json:"secret_access_key,omitempty"`
-
-	rest string // of a newer server
-}
-
 // BackupDump is a command whose output is stored in place of the volume's files. It runs in the container of an app.
 type BackupDump struct {
 	// App: an app that mounts the volume; by default the only one.
@@ -140,4 +122,94 @@ type StoredBackup struct {
 	Bytes int64  `json:"bytes"`
 	// Warning: for the newest backup, why it may not be the wanted one; otherwise null.
 	Warning string `json:"warning"`
+}
+
+// StackBackup is the backups of a stack, or of the apps, jobs and volumes of another namespace.
+type StackBackup struct {
+	Name      string `json:"name"`
+	Namespace string `json:"namespace"`
+	// Status: unprotected without a policy, waiting before the first backup, and off without a schedule.
+	Status string `json:"status"`
+	// Message: what a backup waits for, or the error or warning of the last one.
+	Message string `json:"message"`
+	// LastSuccessAt: when the last good backup began.
+	LastSuccessAt *time.Time `json:"last_success_at"`
+	// LastPoint: the recovery point of that backup.
+	LastPoint string `json:"last_point"`
+	// Consistency: the weakest method of that backup; null without volumes.
+	Consistency  string              `json:"consistency"`
+	NextBackupAt *time.Time          `json:"next_backup_at"`
+	Unprotected  []UnprotectedData   `json:"unprotected"`
+	Settings     StackBackupSettings `json:"settings"`
+	Last         *StackBackupResult  `json:"last"`
+	// DoneBytes: how much of TotalBytes the running backup has read.
+	DoneBytes  *int `json:"done_bytes"`
+	TotalBytes *int `json:"total_bytes"`
+}
+
+// UnprotectedData is a volume or a host path without a backup.
+type UnprotectedData struct {
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+// StackBackupSettings is how the backups of one stack differ from the policy.
+type StackBackupSettings struct {
+	// Schedule: a cron expression, or off; by default the policy's schedule.
+	Schedule string `json:"schedule,omitempty"`
+	// Exclude: the names of volumes, and the host paths, that need no backup.
+	Exclude []string `json:"exclude,omitempty"`
+	// MaxFreeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
+	MaxFreeze Quantity `json:"max_freeze,omitempty"`
+
+	rest string // of a newer server
+}
+
+// StackBackupResult is a backup that has ended. Point is null if nothing was stored. Message is its error or its
+// warning.
+type StackBackupResult struct {
+	Number      int       `json:"number"`
+	Status      string    `json:"status"`
+	Point       string    `json:"point"`
+	StartedAt   time.Time `json:"started_at"`
+	FinishedAt  time.Time `json:"finished_at"`
+	Consistency string    `json:"consistency"`
+	Bytes       int       `json:"bytes"`
+	AddedBytes  int       `json:"added_bytes"`
+	Message     string    `json:"message"`
+}
+
+// RequestedBackups is answered by POST /backups/run. Backups that will begin as soon as possible.
+type RequestedBackups struct {
+	// Numbers: by stack. Its backup has ended when last.number has reached this number.
+	Numbers map[string]int `json:"numbers"`
+	// State: whether the cluster state is uploaded, too.
+	State bool `json:"state"`
+}
+
+// RecoveryPoint is a recovery point in the repository.
+type RecoveryPoint struct {
+	ID        string `json:"id"`
+	Stack     string `json:"stack"`
+	Namespace string `json:"namespace"`
+	// ClusterID: of the cluster that wrote it. A restored cluster has a new id.
+	ClusterID   string    `json:"cluster_id"`
+	CreatedAt   time.Time `json:"created_at"`
+	Consistency string    `json:"consistency"`
+	// Complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
+	Complete bool `json:"complete"`
+	// Bytes: the size of its data.
+	Bytes int `json:"bytes"`
+	// AddedBytes: what it has added to the repository.
+	AddedBytes int               `json:"added_bytes"`
+	Volumes    []PointVolume     `json:"volumes"`
+	Uncovered  []UnprotectedData `json:"uncovered"`
+}
+
+// PointVolume is a volume in a recovery point.
+type PointVolume struct {
+	Name        string `json:"name"`
+	Consistency string `json:"consistency"`
+	Bytes       int    `json:"bytes"`
+	Warning     string `json:"warning"`
 }

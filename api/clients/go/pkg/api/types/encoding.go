@@ -974,6 +974,30 @@ func (v VulnerabilityException) MarshalJSON() ([]byte, error) {
 	return marshal(plain(v), v.rest)
 }
 
+// UnmarshalJSON keeps the fields that BackupTarget lacks.
+func (b *BackupTarget) UnmarshalJSON(data []byte) error {
+	type plain BackupTarget
+	return unmarshal(data, (*plain)(b), &b.rest)
+}
+
+// MarshalJSON adds the fields that BackupTarget lacks.
+func (b BackupTarget) MarshalJSON() ([]byte, error) {
+	type plain BackupTarget
+	return marshal(plain(b), b.rest)
+}
+
+// UnmarshalJSON keeps the fields that PointRetention lacks.
+func (p *PointRetention) UnmarshalJSON(data []byte) error {
+	type plain PointRetention
+	return unmarshal(data, (*plain)(p), &p.rest)
+}
+
+// MarshalJSON adds the fields that PointRetention lacks.
+func (p PointRetention) MarshalJSON() ([]byte, error) {
+	type plain PointRetention
+	return marshal(plain(p), p.rest)
+}
+
 // UnmarshalJSON keeps the fields that BackupSpec lacks.
 func (b *BackupSpec) UnmarshalJSON(data []byte) error {
 	type plain BackupSpec
@@ -998,18 +1022,6 @@ func (b BackupRetention) MarshalJSON() ([]byte, error) {
 	return marshal(plain(b), b.rest)
 }
 
-// UnmarshalJSON keeps the fields that BackupTarget lacks.
-func (b *BackupTarget) UnmarshalJSON(data []byte) error {
-	type plain BackupTarget
-	return unmarshal(data, (*plain)(b), &b.rest)
-}
-
-// MarshalJSON adds the fields that BackupTarget lacks.
-func (b BackupTarget) MarshalJSON() ([]byte, error) {
-	type plain BackupTarget
-	return marshal(plain(b), b.rest)
-}
-
 // UnmarshalJSON keeps the fields that BackupDump lacks.
 func (b *BackupDump) UnmarshalJSON(data []byte) error {
 	type plain BackupDump
@@ -1020,6 +1032,18 @@ func (b *BackupDump) UnmarshalJSON(data []byte) error {
 func (b BackupDump) MarshalJSON() ([]byte, error) {
 	type plain BackupDump
 	return marshal(plain(b), b.rest)
+}
+
+// UnmarshalJSON keeps the fields that StackBackupSettings lacks.
+func (s *StackBackupSettings) UnmarshalJSON(data []byte) error {
+	type plain StackBackupSettings
+	return unmarshal(data, (*plain)(s), &s.rest)
+}
+
+// MarshalJSON adds the fields that StackBackupSettings lacks.
+func (s StackBackupSettings) MarshalJSON() ([]byte, error) {
+	type plain StackBackupSettings
+	return marshal(plain(s), s.rest)
 }
 
 // UnmarshalJSON keeps the fields that DatabaseRestore lacks.

@@ -1,0 +1,234 @@
+"""The cluster's backup policy, and the passphrase of its repository."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from api.containers.each_node import ask_nodes
+from api.dispatch.call import Call, refuse_problems
+from api.dispatch.repositories import use_repository
+from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.responses import Message, Response
+from api.resources.route import Route
+from api.views.backup import S3Body, describe_target
+from api.views.fields import same_fields
+from api.views.stack_backup import BackupPolicyDetail, view_policy
+from consensus.commands import DeleteBackupPolicy, SetBackupPolicy, UpdateBackupPolicy
+from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
+from consensus.model.backup_policy import BackupPolicy, PolicySettings, Schedule, TimeZone
+from consensus.model.recovery_point import PointRetention, RepositoryAccess
+from consensus.queries.stack_backups import NO_POLICY, explain_suspension
+from consensus.rights.access import Access
+from runtime.backups.capture.services import PROBE
+from runtime.backups.repository.errors import RepositoryExists, WrongPassphrase
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.location import open_location
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import VolumeError
+
+_Passphrase = Annotated[str, Meta(min_length=1, max_length=4096)]
+
+
+class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Settings of the backup policy. Those that are left out stay as they are.
+
+    Attributes:
+        schedule: a cron expression, or ``off``; at first ``0 3 * * *``.
+        time_zone: the IANA time zone of all schedules; at first UTC.
+    """
+
+    schedule: Schedule | None = None
+    time_zone: TimeZone | None = None
+    keep: PointRetention | None = None
+
+
+class BackupPolicyBody(BackupPolicyChange, frozen=True, kw_only=True):
+    """The repository for all backups. `passphrase` protects a new one, or opens an existing one; it is not stored."""
+
+    target: DirectoryTarget | S3Body
+    passphrase: _Passphrase
+
+
+class PassphraseBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The new passphrase of the repository."""
+
+    passphrase: _Passphrase
+
+
+def _require_policy(call: Call) -> BackupPolicy:
+    if (policy := call.state.backup_policy) is None:
+        raise NotFound(NO_POLICY)
+    return policy
+
+
+def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
+    known = call.state.backup_policy
+    given = {name: value for name, value in same_fields(BackupPolicyChange, change).items() if value is not None}
+    settings = replace(PolicySettings() if known is None else known.settings, **given)
+    refuse_problems(settings.problems())
+    return settings
+
+
+def _authorise_key(call: Call) -> None:
+    """Who knows the passphrase has all data, secrets and keys of the cluster."""
+    for need in call.services.table.needs:
+        call.identity.authorise_in(need, None)
+    if call.state.is_rehearsal:
+        raise Conflict(explain_suspension(call.state))
+
+
+async def get_backup_policy(call: Call) -> Response:
+    """Get the backup policy."""
+    return Response(view_policy(_require_policy(call)))
+
+
+async def init_backups(call: Call) -> Response:
+    """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
+    _authorise_key(call)
+    body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
+    target, secret_key = _read_target(call, body.target)
+    command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_settings(call, body))
+    await call.rehearse(command)
+    try:
+        repository, warnings = await _provide_repository(call, target, secret_key, body.passphrase)
+    except WrongPassphrase as error:
+        raise InvalidRequest(f"passphrase: {error}") from error
+    except StoreError as error:
+        raise InvalidRequest(f"target: on node {call.deps.nodes.node_id}, {error}") from error
+    access = RepositoryAccess(target=target, key_sealed=call.deps.seal(repository.key))
+    warnings += await _probe_nodes(call, access)
+    await call.propose(replace(command, access=access, repository_id=repository.id))
+    if known is not None and known.repository_id != repository.id:
+        place = describe_target(known.access.target)
+        warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
+    if isinstance(target, DirectoryTarget):
+        warnings.append("a directory is lost with its machine, unless it is mounted from elsewhere or copied there")
+    return Response(view_policy(_require_policy(call), warnings))
+
+
+def _read_target(call: Call, given: DirectoryTarget | S3Body) -> tuple[Target, str | None]:
+    target: Target
+    if isinstance(given, DirectoryTarget):
+        target, secret_key = given, None
+    else:
+        secret_key = given.secret_access_key
+        sealed = None if secret_key is None else call.deps.seal(secret_key.encode())
+        target = S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed)
+    refuse_problems((f"target.{name}", text) for name, text in target.problems())
+    return target, secret_key
+
+
+async def _provide_repository(
+    call: Call, target: Target, secret_key: str | None, passphrase: str
+) -> tuple[Repository, list[str]]:
+    """Return the repository, and warnings. Raises StoreError."""
+    location, cluster = open_location(target, secret_key), call.state.cluster
+    if cluster is None:
+        raise Conflict("the cluster is not founded yet")
+    try:
+        return await Repository.create(location, passphrase, cluster.id), []
+    except RepositoryExists:
+        repository = await Repository.unlock(location, passphrase, cluster.id)
+    if set(await repository.list_incarnations()) <= {cluster.id, *cluster.earlier_ids}:
+        return repository, []
+    return repository, [
+        "the repository has backups of another cluster, which are kept: `hivemind backup ls` lists them, and"
+        " `hivemind backup restore STACK` restores a stack without deploying it first"
+    ]
+
+
+async def _probe_nodes(call: Call, access: RepositoryAccess) -> list[str]:
+    """Return warnings about lost nodes. Raises InvalidRequest if another node cannot use the repository."""
+
+    async def probe(node_id: str) -> str:
+        try:
+            await call.deps.nodes.call(node_id, PROBE, access)
+        except VolumeError as error:
+            return f"on node {node_id}, {error}"
+        return ""
+
+    results, lost = await ask_nodes(call.state, None, probe)
+    if problems := list(filter(None, results.values()))[:3]:
+        if isinstance(access.target, DirectoryTarget):
+            problems.append("all nodes must mount the same directory at this path; otherwise use an S3 bucket")
+        raise InvalidRequest(f"target: {'; '.join(problems)}")
+    return [f"node {each.node_id} was not tested: {each.message}" for each in lost]
+
+
+async def update_backup_policy(call: Call) -> Response:
+    """Change the schedule or the retention of all backups."""
+    change, policy = await call.decode_body(BackupPolicyChange), _require_policy(call)
+    settings = _merge_settings(call, change)
+    await call.propose(UpdateBackupPolicy(settings))
+    return Response(view_policy(replace(policy, settings=settings)))
+
+
+async def delete_backup_policy(call: Call) -> Response:
+    """Stop all backups, and forget the repository. Its contents are kept."""
+    place = describe_target(_require_policy(call).access.target)
+    await call.propose(DeleteBackupPolicy())
+    return Response(Message(name=place, message="Backups are disabled; the repository is kept"))
+
+
+async def change_backup_passphrase(call: Call) -> Response:
+    """Change the passphrase of the repository, for all its recovery points."""
+    _authorise_key(call)
+    body, policy = await call.decode_body(PassphraseBody), _require_policy(call)
+    with use_repository(call) as repository:
+        await repository.change_passphrase(body.passphrase)
+    call.note()
+    message = "Passphrase changed; keep the new one outside the cluster"
+    return Response(Message(name=describe_target(policy.access.target), message=message))
+
+
+_PATH = "/backups/policy"
+ROUTES = (
+    Route(
+        method="GET",
+        path=_PATH,
+        access=Access.VIEW,
+        permission="cluster:read",
+        handler=get_backup_policy,
+        answer=BackupPolicyDetail,
+    ),
+    Route(
+        method="PUT",
+        path=_PATH,
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=init_backups,
+        body=BackupPolicyBody,
+        answer=BackupPolicyDetail,
+        replicated=False,
+    ),
+    Route(
+        method="PATCH",
+        path=_PATH,
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=update_backup_policy,
+        body=BackupPolicyChange,
+        answer=BackupPolicyDetail,
+    ),
+    Route(
+        method="DELETE",
+        path=_PATH,
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=delete_backup_policy,
+        answer=Message,
+    ),
+    Route(
+        method="POST",
+        path="/backups/passphrase",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=change_backup_passphrase,
+        body=PassphraseBody,
+        answer=Message,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,225 @@
+"""The backups of stacks under the cluster's policy, and their recovery points."""
+
+from __future__ import annotations
+
+import re
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.call import Call, refuse_problems
+from api.dispatch.repositories import use_repository
+from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.parameter import Parameter
+from api.http.responses import Message, Response
+from api.resources.listing import Listing
+from api.resources.route import Route
+from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
+from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
+from consensus.model.backup_policy import OFF, StackBackupSettings
+from consensus.model.namespace import NAME_PATTERN, Name, short
+from consensus.queries import stack_backups
+from consensus.queries.stack_backups import get_stack_backup
+from consensus.rights.access import Access
+from consensus.store import lookups
+from consensus.store.tables import list_keys
+from runtime.backups.capture.services import PROGRESS, Progress, Step
+from runtime.volumes.results import VolumeError
+
+
+class BackupRunBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The stacks to back up. By default all that you may back up, unless their own schedule is off."""
+
+    stacks: list[Name] = []
+
+
+class RequestedBackups(Struct, frozen=True):
+    """Backups that will begin as soon as possible.
+
+    Attributes:
+        numbers: by stack. Its backup has ended when `last.number` has reached this number.
+        state: whether the cluster state is uploaded, too.
+    """
+
+    numbers: dict[str, int]
+    state: bool
+
+
+def _read_name(call: Call, name: str) -> str:
+    if not re.fullmatch(NAME_PATTERN, name):
+        raise InvalidRequest(f"stack: expected the name of a stack, got {name[:80]!r}")
+    call.require(name)
+    return name
+
+
+def _require_stack(call: Call) -> str:
+    stack = _read_name(call, call.path["stack_name"])
+    if not stack_backups.is_covered(call.state, stack):
+        raise NotFound(f"there is no stack {stack!r} that can be backed up")
+    return stack
+
+
+def _list_own_stacks(call: Call) -> list[str]:
+    if call.reach.namespaces is None:
+        return stack_backups.list_stacks(call.state)
+    return sorted(name for name in call.reach.namespaces if stack_backups.is_covered(call.state, name))
+
+
+async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress | None]:
+    """Return the progress of running backups; None if a node does not tell its share."""
+    sums: dict[str, Progress | None] = {}
+
+    async def ask(node_id: str, step: Step) -> None:
+        try:
+            own = await call.deps.nodes.call(node_id, PROGRESS, step)
+        except VolumeError:
+            sums[step.stack] = None
+            return
+        if known := sums.get(step.stack, Progress()):
+            sums[step.stack] = Progress(known.done_bytes + own.done_bytes, known.total_bytes + own.total_bytes)
+
+    async with trio.open_nursery() as nursery:
+        for stack in stacks:
+            if (run := get_stack_backup(call.state, stack).running) is not None:
+                for node_id in {each.node_id or "" for each in stack_backups.list_captured_volumes(call.state, stack)}:
+                    nursery.start_soon(ask, node_id, Step(stack=stack, point=run.point))
+    return sums
+
+
+def _view(call: Call, stack: str, progress: Progress | None) -> StackBackupItem:
+    item = view_stack_backup(call.state, stack, call.now_s)
+    return item if progress is None else replace(item, done_bytes=progress.done_bytes, total_bytes=progress.total_bytes)
+
+
+async def list_stack_backups(call: Call) -> Response:
+    """List the last good backup of each stack, and the data that has none."""
+    running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
+    progress = await _measure_progress(call, running)
+    return await call.paginate(_list_own_stacks(call), lambda stack: _view(call, stack, progress.get(stack)))
+
+
+async def get_stack_backups(call: Call) -> Response:
+    """Get the backup status and settings of a stack."""
+    stack = _require_stack(call)
+    return Response(_view(call, stack, (await _measure_progress(call, [stack])).get(stack)))
+
+
+async def set_backup_settings(call: Call) -> Response:
+    """Replace the backup settings of a stack."""
+    stack, settings = _require_stack(call), await call.decode_body(StackBackupSettings)
+    refuse_problems(settings.problems())
+    volumes = list(map(short, list_keys(call.state, "volumes", stack)))
+    known = {*volumes, *get_stack_backup(call.state, stack).settings.exclude}
+    if unknown := [name for name in settings.exclude if name not in known and not name.startswith("/")]:
+        raise InvalidRequest(
+            f"exclude: expected a host path or a volume of stack {stack} ({', '.join(volumes[:10]) or 'it has none'}),"
+            f" got {unknown[0][:80]!r}"
+        )
+    await call.propose(SetStackBackupSettings(stack, settings))
+    return Response(Message(name=stack, message="Backup settings updated"))
+
+
+async def run_backups(call: Call) -> Response:
+    """Back up stacks now."""
+    body = await call.decode_body(BackupRunBody) if await call.has_body() else BackupRunBody()
+    state = call.state
+    stacks = sorted(set(body.stacks)) or [
+        stack
+        for stack in _list_own_stacks(call)
+        if get_stack_backup(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
+    ]
+    command = RequestStackBackups(tuple(stacks), with_state=False)
+    await call.propose(command)
+    # Any backup that begins after `state` has all that was written before this request.
+    numbers = {stack: get_stack_backup(state, stack).next_number for stack in stacks}
+    return Response(RequestedBackups(numbers, command.with_state), status=202)
+
+
+async def list_recovery_points(call: Call) -> Response:
+    """List the recovery points in the repository, newest first, also those of deleted stacks and other clusters."""
+    stack, points = call.query.text("stack"), []
+    names = call.reach.namespaces if stack is None else [_read_name(call, stack)]
+    with use_repository(call) as repository:
+        for name in [None] if names is None else sorted(names):
+            listing = await repository.list_points(name)
+            points += listing.points
+            call.warnings += listing.problems
+    return await call.paginate(points, view_point)
+
+
+async def delete_recovery_point(call: Call) -> Response:
+    """Delete a recovery point for good."""
+    stack, wanted = _read_name(call, call.path["stack_name"]), call.path["point_id"]
+    if reason := stack_backups.explain_suspension(call.state):
+        raise Conflict(reason)
+    with use_repository(call) as repository:
+        point = next((each for each in (await repository.list_points(stack)).points if each.id == wanted), None)
+        if point is None:
+            raise NotFound(f"stack {stack} has no recovery point {wanted[:80]!r}")
+        await call.propose(ForgetRecoveryPoint(stack, point.id))
+        await repository.remove_point(point)
+    return Response(Message(name=point.id, message="Recovery point deleted"))
+
+
+_STACK = "/backups/stacks/{stack_name}"
+ROUTES = (
+    Route(
+        method="GET",
+        path="/backups/stacks",
+        access=Access.VIEW,
+        permission="backups:read",
+        handler=list_stack_backups,
+        listing=Listing("stacks", StackBackupItem),
+        sifted=True,
+    ),
+    Route(
+        method="GET",
+        path=_STACK,
+        access=Access.VIEW,
+        permission="backups:read",
+        handler=get_stack_backups,
+        answer=StackBackupItem,
+        sifted=True,
+    ),
+    Route(
+        method="PUT",
+        path=_STACK,
+        access=Access.OPERATE,
+        permission="backups:update",
+        handler=set_backup_settings,
+        body=StackBackupSettings,
+        answer=Message,
+        sifted=True,
+    ),
+    Route(
+        method="POST",
+        path="/backups/run",
+        access=Access.OPERATE,
+        permission="backups:create",
+        handler=run_backups,
+        body=BackupRunBody,
+        answer=RequestedBackups,
+        status=202,
+    ),
+    Route(
+        method="GET",
+        path="/backups/points",
+        access=Access.VIEW,
+        permission="backups:read",
+        handler=list_recovery_points,
+        parameters=(Parameter("stack", description="only the points of this stack"),),
+        listing=Listing("points", RecoveryPointItem),
+        sifted=True,
+    ),
+    Route(
+        method="DELETE",
+        path=_STACK + "/points/{point_id}",
+        access=Access.ADMIN,
+        permission="backups:delete",
+        handler=delete_recovery_point,
+        answer=Message,
+        sifted=True,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,208 @@
+"""The backup policy, the backups of stacks, and recovery points."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.backup import S3Body, describe_target, hide_secret_key
+from api.views.container import time_or_none
+from consensus.encoding.timestamp import format_utc
+from consensus.model.backup import DirectoryTarget
+from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
+from consensus.model.recovery_point import Consistency, PointRetention, RecoveryPoint
+from consensus.queries import stack_backups
+from consensus.store.state import State
+
+_Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]
+_WEAKEST_FIRST: tuple[Consistency, ...] = ("dump", "live", "frozen", "snapshot", "stopped")
+"""Files that are copied live after a dump have the guarantee of that method."""
+
+
+class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
+    """The cluster's backup policy, without its secrets.
+
+    Attributes:
+        state_stored_at: when the cluster state was last uploaded.
+        state_pending: whether an upload of the state that a user has requested is still to come.
+        state_error: why the last upload failed; null if it succeeded.
+    """
+
+    location: str
+    target: DirectoryTarget | S3Body
+    schedule: str
+    time_zone: str
+    keep: PointRetention
+    created_at: str
+    state_stored_at: str | None
+    state_pending: bool
+    state_error: str | None
+    warnings: list[str] = []
+
+
+class UnprotectedData(Struct, frozen=True):
+    """A volume or a host path without a backup."""
+
+    name: str
+    reason: str
+
+
+class StackBackupResult(Struct, frozen=True, kw_only=True):
+    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning."""
+
+    number: int
+    status: Literal["succeeded", "failed"]
+    point: str | None
+    started_at: str
+    finished_at: str
+    consistency: Consistency | None
+    bytes: int
+    added_bytes: int
+    message: str
+
+
+class StackBackupItem(Struct, frozen=True, kw_only=True):
+    """The backups of a stack, or of the apps, jobs and volumes of another namespace.
+
+    Attributes:
+        status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
+        message: what a backup waits for, or the error or warning of the last one.
+        last_success_at: when the last good backup began.
+        last_point: the recovery point of that backup.
+        consistency: the weakest method of that backup; null without volumes.
+        done_bytes: how much of `total_bytes` the running backup has read.
+    """
+
+    name: str
+    namespace: str
+    status: _Status
+    message: str
+    last_success_at: str | None
+    last_point: str | None
+    consistency: Consistency | None
+    next_backup_at: str | None
+    unprotected: list[UnprotectedData]
+    settings: StackBackupSettings
+    last: StackBackupResult | None
+    done_bytes: int | None = None
+    total_bytes: int | None = None
+
+
+class PointVolume(Struct, frozen=True):
+    """A volume in a recovery point."""
+
+    name: str
+    consistency: Consistency
+    bytes: int
+    warning: str
+
+
+class RecoveryPointItem(Struct, frozen=True, kw_only=True):
+    """A recovery point in the repository.
+
+    Attributes:
+        cluster_id: of the cluster that wrote it. A restored cluster has a new id.
+        complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
+        bytes: the size of its data.
+        added_bytes: what it has added to the repository.
+    """
+
+    id: str
+    stack: str
+    namespace: str
+    cluster_id: str
+    created_at: str
+    consistency: Consistency | None
+    complete: bool
+    bytes: int
+    added_bytes: int
+    volumes: list[PointVolume]
+    uncovered: list[UnprotectedData]
+
+
+def view_policy(policy: BackupPolicy, warnings: Iterable[str] = ()) -> BackupPolicyDetail:
+    settings, uploads = policy.settings, policy.uploads
+    return BackupPolicyDetail(
+        location=describe_target(policy.access.target),
+        target=hide_secret_key(policy.access.target),
+        schedule=settings.schedule,
+        time_zone=settings.time_zone,
+        keep=settings.keep,
+        created_at=format_utc(policy.created_at_s),
+        state_stored_at=time_or_none(uploads.stored_at_s),
+        state_pending=uploads.requested > uploads.handled,
+        state_error=uploads.error or None,
+        warnings=list(warnings),
+    )
+
+
+def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem:
+    row, due_s = stack_backups.get_stack_backup(state, stack), stack_backups.compute_due_s(state, stack, now_s)
+    good, (status, message) = row.last_good, _describe_status(state, row, is_due=due_s <= now_s)
+    return StackBackupItem(
+        name=stack,
+        namespace=stack,
+        status=status,
+        message=message,
+        last_success_at=None if good is None else format_utc(good.started_at_s),
+        last_point=None if good is None else good.point,
+        consistency=None if good is None else _find_weakest(good.report.volumes.values()),
+        next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
+        unprotected=[UnprotectedData(*each) for each in sorted(stack_backups.map_unprotected(state, stack).items())],
+        settings=row.settings,
+        last=None if row.last is None else _view_result(row.last),
+    )
+
+
+def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_Status, str]:
+    if suspension := stack_backups.explain_suspension(state):
+        return "unprotected" if state.backup_policy is None else "off", suspension
+    if row.running is not None:
+        return "running", ""
+    if row.is_requested or is_due:
+        return "queued", stack_backups.explain_delay(state, row.stack)
+    if row.last is not None and row.last.report.error:
+        return "failed", row.last.report.error
+    if stack_backups.is_removed(state, row.stack):
+        return "off", "only the stack's volumes are left; its recovery points are kept"
+    if stack_backups.get_schedule(state, row.stack) == OFF:
+        return "off", "the schedule is off"
+    return ("waiting", "") if row.last_good is None else ("succeeded", row.last_good.report.warning)
+
+
+def _view_result(result: PointResult) -> StackBackupResult:
+    report = result.report
+    return StackBackupResult(
+        number=result.number,
+        status="failed" if report.error else "succeeded",
+        point=result.point if report.is_stored else None,
+        started_at=format_utc(result.started_at_s),
+        finished_at=format_utc(result.ended_at_s),
+        consistency=_find_weakest(report.volumes.values()),
+        bytes=report.size_bytes,
+        added_bytes=report.added_bytes,
+        message=report.error or report.warning,
+    )
+
+
+def view_point(point: RecoveryPoint) -> RecoveryPointItem:
+    return RecoveryPointItem(
+        id=point.id,
+        stack=point.name,
+        namespace=point.name,
+        cluster_id=point.incarnation,
+        created_at=format_utc(point.at_s),
+        consistency=_find_weakest(each.consistency for each in point.volumes),
+        complete=point.complete,
+        bytes=point.size_bytes,
+        added_bytes=point.added_bytes,
+        volumes=[PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning) for v in point.volumes],
+        uncovered=[UnprotectedData(*each) for each in sorted(point.uncovered.items())],
+    )
+
+
+def _find_weakest(methods: Iterable[Consistency]) -> Consistency | None:
+    return min(methods, key=_WEAKEST_FIRST.index, default=None)

@@ -1,0 +1,7 @@
+"""The leader's share in the backup policy. Nodes read the volumes: see `runtime.backups.capture`.
+
+driver.py       begins the backups that are due, and records their results
+run.py          one backup: waits for deploys, has the volumes captured, writes the manifest, prunes
+consistency.py  captures a stack's volumes by the best method that works
+presets.py      which volumes can be backed up as a dump
+"""

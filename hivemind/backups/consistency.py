@@ -1,0 +1,136 @@
+"""Captures the volumes of a stack by the best method that works.
+
+At best, all volumes show one instant, as after a power cut. Otherwise databases are captured first and files
+afterwards, so that no row refers to a file that is missing because it was written too late.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from typing import TypeVar
+
+import trio
+from msgspec.structs import replace
+
+from consensus.model.backup import Dump
+from consensus.model.namespace import in_command, short
+from consensus.model.recovery_point import VolumeEntry
+from runtime.backups.capture import services
+from runtime.backups.capture.services import Dumping, Freezing, Opening, Step, VolumeFacts
+from runtime.peers.nodes import Nodes, Service
+from runtime.volumes.results import DumpFailed, VolumeError
+
+S = TypeVar("S", bound=Step)
+R = TypeVar("R")
+_ATTEMPTS = 3
+
+
+class StackCapture:
+    """Call `open`, `capture` and `finish`, in this order. They raise VolumeError.
+
+    Args:
+        homes: the node of each volume.
+        dumps: for the volumes that have a known database server.
+
+    Attributes:
+        warning: why the volumes are not of one instant, or "".
+        flaws: the reasons why the result is no good backup.
+    """
+
+    def __init__(
+        self, nodes: Nodes, stack: str, point: str, homes: Mapping[str, str], dumps: Mapping[str, Dump], limit_s: float
+    ) -> None:
+        self.warning = ""
+        self.flaws: list[str] = []
+        self._nodes = nodes
+        self._stack = stack
+        self._point = point
+        self._homes = homes
+        self._dumps = dumps
+        self._limit_s = limit_s
+        self._facts: dict[str, VolumeFacts] = {}
+        self._too_busy: Collection[str] = ()
+
+    async def open(self, too_busy: Collection[str] = ()) -> None:
+        """`too_busy`: the volumes among `dumps` for which a freeze is not even tried."""
+        self._too_busy = too_busy
+        for facts in await self._call(services.OPEN, self._homes, Opening, dumped=tuple(too_busy)):
+            self._facts |= facts
+
+    async def capture(self) -> None:
+        if self._too_busy:
+            problem = "a database was too busy for the freeze limit in an earlier backup"
+        elif not (problem := await self._try_instant(self._homes)):
+            return
+        self.warning = f"not captured at one instant: {problem}"
+        databases = [name for name in self._homes if name in self._dumps or self._facts[name].database]
+        for name in databases:
+            await self._capture_database(name, problem)
+        for name in self._homes:
+            if name not in databases and (not self._facts[name].is_pooled or await self._try_instant([name])):
+                await self._call(services.READ_LIVE, [name], Step)
+
+    async def finish(self) -> list[VolumeEntry]:
+        entries = (entry for own in await self._call(services.FINISH, self._homes, Step) for entry in own)
+        return [
+            replace(entry, warning="; ".join(filter(None, (entry.warning, self.warning))))
+            for entry in sorted(entries, key=lambda entry: entry.name)
+        ]
+
+    async def _capture_database(self, name: str, problem: str) -> None:
+        facts = self._facts[name]
+        if name in self._dumps and not facts.is_pooled:
+            try:
+                await self._call(services.DUMP, [name], Dumping, dump=self._dumps[name])
+            except DumpFailed as error:
+                problem = f"its dump failed: {error}"
+            else:
+                return
+        elif len(self._homes) > 1 and not (problem := await self._try_instant([name])):
+            return
+        await self._call(services.READ_LIVE, [name], Step)
+        self.flaws.append(
+            f"the database in volume {short(name)} ({facts.database or self._dumps[name].preset}) was copied while in"
+            f" use, and the copy may be corrupt: {problem}. Move the volume to the storage pool with `hivemind volume"
+            f" update {in_command(name, self._stack)} --pooled`, or allow a longer freeze with `hivemind backup set"
+            f" {self._stack} --max-freeze DURATION`"
+        )
+
+    async def _try_instant(self, volumes: Collection[str]) -> str:
+        """Return why the volumes could not be captured at one instant; "" if they were.
+
+        No node captures before all are frozen, and each checks that its freeze has lasted. So they share an instant.
+        """
+        is_alone, problem = len({self._homes[name] for name in volumes}) == 1, ""
+        for attempt in range(_ATTEMPTS):
+            if attempt:
+                # The application catches up with its requests.
+                await trio.sleep(self._limit_s / 2)
+            is_optional = is_alone and not attempt
+            await self._call(services.FREEZE, volumes, Freezing, limit_s=self._limit_s, is_optional=is_optional)
+            problem = max(await self._call(services.CAPTURE, volumes, Step), default="")
+            if problem in ("", services.NO_FREEZER):
+                break
+        return problem
+
+    async def _call(
+        self, service: Service[S, R], volumes: Collection[str], make: Callable[..., S], **fields: object
+    ) -> list[R]:
+        """Run a step on the nodes of `volumes` at the same time. The first error ends the wait for the others."""
+        results, errors = list[R](), list[VolumeError]()
+
+        async def call(node_id: str) -> None:
+            own = tuple(name for name in volumes if self._homes[name] == node_id)
+            step = make(stack=self._stack, point=self._point, volumes=own, **fields)
+            try:
+                results.append(await self._nodes.call(node_id, service, step))
+            except VolumeError as error:
+                errors.append(type(error)(str(error) if node_id in str(error) else f"on node {node_id}, {error}"))
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for node_id in sorted({self._homes[name] for name in volumes}):
+                nursery.start_soon(call, node_id)
+        if errors:
+            raise errors.pop(0)
+        return results

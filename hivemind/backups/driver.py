@@ -1,0 +1,155 @@
+"""Begins the backups that are due or requested, and records their results, while this node leads.
+
+A backup ends with its leader. It then counts as failed, so the pauses between retries also break a loop of crashes.
+"""
+
+from __future__ import annotations
+
+import math
+
+import structlog
+import trio
+
+from consensus import clock
+from consensus.commands import BeginStackBackup, EndStackBackup, ForgetStackBackup
+from consensus.model.backup_policy import PointReport, PointRun
+from consensus.queries import stack_backups
+from consensus.queries.stack_backups import get_stack_backup
+from consensus.replica.attempts import insist, try_command
+from consensus.replica.proposer import Proposer
+from hivemind.backups.run import RunDeps, StackRun
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from runtime.supervision.containment import contain, contained, explain
+
+log = structlog.get_logger()
+
+_SWEEP_S = 60.0
+"""How often all stacks are looked at, which finds new stacks and volumes."""
+_POLL_S = 1.0
+_MOST_RUNS = 4
+_MOST_DELAY_S = 3600.0
+"""A backup that has waited so long for a deploy or a restore fails, and so raises an alert."""
+_INTERRUPTED = PointReport(error="the leader restarted or changed during the backup", is_interrupted=True)
+
+
+class BackupDriver:
+    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+
+    def __init__(self, deps: RunDeps, proposer: Proposer, raft: RaftView) -> None:
+        self._deps = deps
+        self._proposer = proposer
+        self._raft = raft
+
+    async def run(self) -> None:
+        await while_leading(self._raft, lambda _term: _Term(self._deps, self._proposer).run())
+
+
+class _Term:
+    """A node works on one stack at a time, so no two backups wait for each other's slots."""
+
+    def __init__(self, deps: RunDeps, proposer: Proposer) -> None:
+        self._deps = deps
+        self._fsm = deps.fsm
+        self._proposer = proposer
+        self._due: dict[str, tuple[float, set[str | None]]] = {}
+        """By stack: the Unix time of its next backup, and the nodes of its volumes."""
+        self._active: dict[str, set[str | None]] = {}
+        self._delayed_s: dict[str, float] = {}
+
+    async def run(self) -> None:
+        rows, policies, sweep_at_s = self._fsm.state.stack_backups, self._fsm.state.backup_policies, -math.inf
+        async with trio.open_nursery() as nursery:
+            while True:
+                state = self._fsm.state
+                changed = set(state.stack_backups.diff(rows))
+                if trio.current_time() >= sweep_at_s or state.backup_policies is not policies:
+                    covered = stack_backups.list_stacks(state) if state.backup_policies else ()
+                    changed.update(covered, state.stack_backups, self._due)
+                    sweep_at_s = trio.current_time() + _SWEEP_S
+                rows, policies = state.stack_backups, state.backup_policies
+                del state
+                for stack in sorted(changed):
+                    with contained(f"backup of stack {stack}"):
+                        await self._review(stack)
+                    await trio.lowlevel.checkpoint()
+                self._begin_due(nursery)
+                next_s = min((at_s for at_s, _ in self._due.values()), default=math.inf) - clock.now_s()
+                pause_s = max(_POLL_S, min(next_s, sweep_at_s - trio.current_time()))
+                with trio.move_on_after(pause_s if rows or policies else math.inf):
+                    await self._fsm.wait_for_change(stack_backups=rows, backup_policies=policies)
+
+    async def _review(self, stack: str) -> None:
+        state, row = self._fsm.state, get_stack_backup(self._fsm.state, stack)
+        self._due.pop(stack, None)
+        if not stack_backups.is_covered(state, stack):
+            self._delayed_s.pop(stack, None)
+            if stack in state.stack_backups:
+                await try_command(self._proposer, ForgetStackBackup(stack))
+        elif row.running is None:
+            nodes = {each.node_id for each in stack_backups.list_captured_volumes(state, stack)}
+            self._due[stack] = self._compute_due_s(stack), nodes
+        elif stack not in self._active:
+            await try_command(self._proposer, EndStackBackup(stack, row.running.point, _INTERRUPTED))
+
+    def _compute_due_s(self, stack: str) -> float:
+        if not stack_backups.is_covered(self._fsm.state, stack):
+            return math.inf
+        if get_stack_backup(self._fsm.state, stack).is_requested:
+            return 0.0
+        return stack_backups.compute_due_s(self._fsm.state, stack, clock.now_s())
+
+    def _begin_due(self, nursery: trio.Nursery) -> None:
+        now_s, busy = clock.now_s(), {node for nodes in self._active.values() for node in nodes}
+        for _, stack in sorted((at_s, stack) for stack, (at_s, _) in self._due.items() if at_s <= now_s):
+            nodes = self._due[stack][1]
+            if len(self._active) < _MOST_RUNS and stack not in self._active and busy.isdisjoint(nodes):
+                with contained(f"backup of stack {stack}"):
+                    if self._is_delayed(stack):
+                        continue
+                    del self._due[stack]
+                    # The stack may have been removed since it was reviewed.
+                    if self._compute_due_s(stack) <= clock.now_s():
+                        self._active[stack] = nodes
+                        nursery.start_soon(self._back_up, stack)
+            # Also for a stack that waits: others must not take its nodes in turn for ever.
+            busy |= nodes
+
+    def _is_delayed(self, stack: str) -> bool:
+        if stack_backups.explain_delay(self._fsm.state, stack):
+            return trio.current_time() - self._delayed_s.setdefault(stack, trio.current_time()) < _MOST_DELAY_S
+        self._delayed_s.pop(stack, None)
+        return False
+
+    async def _back_up(self, stack: str) -> None:
+        with contained(f"backup of stack {stack}"):
+            await insist(self._proposer, BeginStackBackup(stack, get_stack_backup(self._fsm.state, stack).next_number))
+            if (run := get_stack_backup(self._fsm.state, stack).running) is not None:
+                work = StackRun(self._deps, stack, run)
+                report = await self._make(stack, run, work)
+                log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.error)
+                self._active[stack] = set()
+                await insist(self._proposer, EndStackBackup(stack, run.point, report))
+                # The remains of failed backups may be what has filled the target.
+                if not report.is_stored and (warning := await work.prune()):
+                    log.info("stack_backup_not_pruned", stack=stack, reason=warning)
+        del self._active[stack]
+
+    async def _make(self, stack: str, run: PointRun, work: StackRun) -> PointReport:
+        """Stop if the cluster forgets the backup, as it does when the stack or the policy is deleted."""
+        report = PointReport(error="the backup was cancelled", is_interrupted=True)
+
+        async def watch() -> None:
+            while get_stack_backup(self._fsm.state, stack).running == run:
+                await self._fsm.wait_for_change(stack_backups=self._fsm.state.stack_backups)
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            try:
+                report = await work.make()
+            except Exception as error:
+                contain(f"backup of stack {stack}", error)
+                report = PointReport(error=explain(error))
+            nursery.cancel_scope.cancel()
+        return report

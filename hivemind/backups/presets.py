@@ -1,0 +1,30 @@
+"""Finds the dump that can replace the files of a volume. Pure."""
+
+from __future__ import annotations
+
+from api.formats.catalog.servers import find_server, is_below
+from api.formats.compose.databases import list_start_words
+from consensus.model.backup import Dump
+from consensus.model.namespace import short
+from consensus.model.task import TaskState
+from consensus.store.state import State
+from runtime.engine.image_facts import ImageFacts
+
+
+def find_dump(state: State, volume: str) -> Dump | None:
+    """Return the preset of the known server that runs on the volume; None if others may keep files there, too."""
+    tasks = [task for task in state.list_volume_users(volume) if task.wanted and not task.run]
+    if len(tasks) != 1 or tasks[0].status.state is not TaskState.RUNNING:
+        return None
+    spec = state.resolve_spec(tasks[0])
+    if any(mount.name == volume for side in spec.sidecars for mount in side.volumes):
+        return None
+    database = state.databases.get(spec.name)
+    if database is not None and database.data is not None and database.data.volume == volume:
+        return Dump(app=short(spec.name), preset="postgres")
+    server = find_server(spec, ImageFacts(), " ".join(["", *list_start_words(spec)]))
+    if server is None or server.preset is None:
+        return None
+    mounts = (mount for mount in spec.volumes if is_below(server.directory, mount.mount_path))
+    data = max(mounts, key=lambda mount: len(mount.mount_path), default=None)
+    return Dump(app=short(spec.name), preset=server.preset) if data is not None and data.name == volume else None

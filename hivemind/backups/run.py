@@ -1,0 +1,164 @@
+"""Makes one recovery point of a stack."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus import clock
+from consensus.model.backup import Dump
+from consensus.model.backup_policy import PointReport, PointRun
+from consensus.model.cluster_image import ImageVersion
+from consensus.model.namespace import short
+from consensus.model.quantity import duration_s
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.secret import SecretUnavailable
+from consensus.model.stack_contents import StackContents, encode_contents
+from consensus.queries import stack_backups
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.volume_groups import is_in_pool
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.backups.consistency import StackCapture
+from hivemind.backups.presets import find_dump
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.repository import Repository
+from runtime.peers.nodes import Nodes
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeUnreachable
+
+_DEPLOY_WAIT_S = 600.0
+_DUMPS_IN_A_ROW = 7
+"""After a dump, only each so many backups try to freeze the database. A failed attempt uploads its files in vain."""
+_LONGEST_MESSAGE = 2000
+
+
+class RunDeps(Struct, frozen=True, kw_only=True):
+    """`collect` blocks, and raises SecretUnavailable. `store_images` raises StoreError."""
+
+    fsm: StateMachine
+    nodes: Nodes
+    repositories: Repositories
+    collect: Callable[[State, str], StackContents]
+    store_images: Callable[[Repository, Iterable[ImageVersion]], Awaitable[None]]
+
+
+class StackRun:
+    """A backup that the cluster has recorded as running."""
+
+    def __init__(self, deps: RunDeps, stack: str, run: PointRun) -> None:
+        self._deps = deps
+        self._stack = stack
+        self._run = run
+        self._had_workloads = bool(stack_backups.list_workloads(deps.fsm.state, stack))
+
+    async def make(self) -> PointReport:
+        try:
+            report = await self._make()
+        except (VolumeBusy, VolumeUnreachable, SecretUnavailable) as error:
+            report = PointReport(error=str(error), is_interrupted=True)
+        except (VolumeError, StoreError) as error:
+            report = PointReport(error=str(error))
+        return replace(report, error=report.error[:_LONGEST_MESSAGE], warning=report.warning[:_LONGEST_MESSAGE])
+
+    async def prune(self) -> str:
+        """Delete expired recovery points, and the remains of earlier failed backups. Returns a warning, or ""."""
+        if (policy := self._deps.fsm.state.backup_policy) is None:
+            return ""
+        try:
+            await self._deps.repositories.open().prune(
+                self._stack, policy.settings.keep, before_s=self._run.started_at_s
+            )
+        except StoreError as error:
+            return f"expired recovery points were not deleted: {error}"
+        return ""
+
+    async def _make(self) -> PointReport:
+        fsm, stack, repository = self._deps.fsm, self._stack, self._deps.repositories.open()
+        copies = _map_copies(fsm.state, stack)
+        capture, too_busy = self._plan(fsm.state)
+        await repository.check()
+        await capture.open(too_busy)
+        with trio.move_on_after(_DEPLOY_WAIT_S):
+            await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
+        state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
+        self._refuse_changes(state, copies)
+        await capture.capture()
+        self._refuse_changes(state, copies)
+        contents = await trio.to_thread.run_sync(self._deps.collect, state, stack)
+        point = self._describe(state, repository, at_s)
+        del state
+        volumes = _name_servers(contents, await capture.finish())
+        versions, flaws = [version for image in contents.images for version in image.versions], list(capture.flaws)
+        try:
+            await self._deps.store_images(repository, versions)
+        except StoreError as error:
+            # The data is worth keeping: an image can be built again.
+            flaws.append(str(error))
+        images = tuple(sorted({digest for version in versions for digest in version.blobs}))
+        point = replace(point, volumes=volumes, images=images, complete=not flaws)
+        point = await repository.write_point(point, await trio.to_thread.run_sync(encode_contents, contents))
+        warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
+        return PointReport(
+            error="; ".join(flaws),
+            is_stored=True,
+            warning="; ".join(dict.fromkeys(filter(None, warnings))),
+            volumes={each.name: each.consistency for each in volumes},
+            has_workloads=bool(contents.apps or contents.jobs),
+            size_bytes=point.size_bytes,
+            added_bytes=point.added_bytes,
+        )
+
+    def _plan(self, state: State) -> tuple[StackCapture, list[str]]:
+        """Return the capture, and the volumes to dump at once."""
+        stack = self._stack
+        if delay := stack_backups.explain_delay(state, stack):
+            raise VolumeError(f"it cannot begin, because {delay}")
+        homes, dumps, row = {}, dict[str, Dump](), stack_backups.get_stack_backup(state, stack)
+        for volume in stack_backups.list_captured_volumes(state, stack):
+            if problem := stack_backups.explain_unreadable(state, volume):
+                raise VolumeNotHere(problem)
+            homes[volume.name] = volume.node_id or ""
+            if dump := find_dump(state, volume.name):
+                dumps[volume.name] = dump
+        last = row.last.report.volumes if row.last is not None and self._run.number % _DUMPS_IN_A_ROW else {}
+        too_busy = [name for name in dumps if last.get(short(name)) == "dump" and not is_in_pool(state, name)]
+        limit_s = duration_s(row.settings.max_freeze)
+        return StackCapture(self._deps.nodes, stack, self._run.point, homes, dumps, limit_s), too_busy
+
+    def _refuse_changes(self, before: State, copies: Mapping[str, object]) -> None:
+        """The specs and secrets of `before` must be those that the captured data belongs to."""
+        state, stack = self._deps.fsm.state, self._stack
+        if delay := stack_backups.explain_delay(state, stack):
+            raise VolumeBusy(delay)
+        is_deployed = find_newest_deploy(state, stack) != find_newest_deploy(before, stack)
+        is_removed = self._had_workloads and not stack_backups.list_workloads(state, stack)
+        if is_deployed or is_removed or _map_copies(state, stack) != copies:
+            raise VolumeBusy("the stack changed during the backup")
+
+    def _describe(self, state: State, repository: Repository, at_s: float) -> RecoveryPoint:
+        stack = self._stack
+        excluded = dict.fromkeys(stack_backups.get_stack_backup(state, stack).settings.exclude, "excluded")
+        return RecoveryPoint(
+            id=self._run.point,
+            incarnation=repository.incarnation,
+            name=stack,
+            number=self._run.number,
+            at_s=at_s,
+            uncovered=dict(stack_backups.list_uncovered(state, stack)) | excluded,
+        )
+
+
+def _map_copies(state: State, stack: str) -> dict[str, object]:
+    volumes = stack_backups.list_captured_volumes(state, stack)
+    return {each.name: find_live_copy(state, each.name, each.node_id) for each in volumes}
+
+
+def _name_servers(contents: StackContents, entries: Iterable[VolumeEntry]) -> tuple[VolumeEntry, ...]:
+    """Give the volume of each managed database the app whose image replays its WAL."""
+    apps = {short(data.volume): app for app, data in contents.databases.items()}
+    return tuple(replace(each, app=each.app or apps.get(each.name, "")) for each in entries)

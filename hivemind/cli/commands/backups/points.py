@@ -1,0 +1,88 @@
+"""``hivemind backup run``, ``ls`` and ``rm``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import warn
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_SIZES = {"CONSISTENCY": "consistency", "SIZE": "size", "ADDED": "added"}
+_RESULTS = {"STACK": "stack", "STATUS": "status", "POINT": "point", **_SIZES}
+_POINTS = {"STACK": "stack", "POINT": "id", "CREATED": "created_at", "COMPLETE": "complete", **_SIZES}
+
+
+def _show_sized(session: Session, rows: Sequence[Mapping[str, Any]], columns: dict[str, str]) -> None:
+    from consensus.model.quantity import size_text
+
+    if session.output == "table":
+        rows = [{**row, "size": size_text(row["bytes"]), "added": size_text(row["added_bytes"])} for row in rows]
+    show(session.output, rows, columns)
+
+
+@click.command()
+@click.argument("stack", nargs=-1)
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the backups.")
+@pass_session
+def run(session: Session, stack: Sequence[str], detach: bool) -> None:
+    """Back up stacks now, by default all, and wait. Exits 1 if a backup fails."""
+    from hivemind.watching.backup_progress import wait_for_backups
+
+    names = list(stack) or ([session.namespace] if session.namespace else [])
+    requested = session.ask(lambda client: client.post("/backups/run", {"stacks": names}))
+    if detach:
+        show(session.output, requested)
+        return
+    results, errors = session.run(lambda client: wait_for_backups(client, requested["numbers"], requested["state"]))
+    _show_sized(session, results, _RESULTS)
+    for result in results:
+        if result["status"] != "failed" and result["message"]:
+            warn(f"{result['stack']}: {result['message']}")
+    if errors:
+        raise click.ClickException("\n".join(errors))
+
+
+@click.command("ls")
+@click.argument("stack", required=False)
+@pass_session
+def list_points(session: Session, stack: str | None) -> None:
+    """List the recovery points, newest first, also those of deleted stacks."""
+
+    async def fetch(client: AsyncRequests) -> tuple[list[Any], list[str]]:
+        points, warnings, offset = [], [], 0
+        while offset is not None:
+            page = await client.get("/backups/points", stack=stack or session.namespace, limit=1000, offset=offset)
+            points += page["points"]
+            warnings, offset = page.get("warnings", []), page["pagination"]["next_offset"]
+        return points, warnings
+
+    points, warnings = session.ask(fetch)
+    has_several = len({each["cluster_id"] for each in points}) > 1
+    _show_sized(session, points, _POINTS | ({"CLUSTER": "cluster_id"} if has_several else {}))
+    for warning in warnings:
+        warn(warning)
+
+
+@click.command("rm")
+@click.argument("stack")
+@click.argument("point", nargs=-1, required=True)
+@add_yes_option
+@pass_session
+def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool) -> None:
+    """Delete recovery points of STACK for good."""
+    confirm(f"Delete {', '.join(point)} of stack {stack}? This cannot be undone.", yes=yes)
+
+    async def work(client: AsyncRequests) -> None:
+        for each in point:
+            show(session.output, await client.delete(f"/backups/stacks/{path_part(stack)}/points/{path_part(each)}"))
+
+    session.ask(work)

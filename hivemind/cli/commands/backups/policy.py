@@ -1,0 +1,149 @@
+"""``hivemind backup init``, ``set``, ``passphrase`` and ``disable``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option
+from hivemind.cli.commands.backups.status import describe_policy, fetch_policy
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.specs.app_spec import pick_given
+from hivemind.client.address import path_part
+from hivemind.terminal.printing import print_warnings, show
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_PATH = "/backups/policy"
+_INIT_TIMEOUT_S = 600.0
+"""Longer than a node retries a target that does not respond, so that its error arrives."""
+_PERIODS = ("last", "daily", "weekly", "monthly")
+_policy_options = combine_options(
+    (
+        click.option("--schedule", help='Cron expression such as @hourly, or off (at first: "0 3 * * *").'),
+        click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (at first: UTC)."),
+        click.option("--keep-last", type=click.IntRange(min=1), help="Newest recovery points to keep (at first: 3)."),
+        click.option("--keep-daily", type=click.IntRange(min=0), help="Daily points to keep (at first: 7)."),
+        click.option("--keep-weekly", type=click.IntRange(min=0), help="Weekly points to keep (at first: 4)."),
+        click.option("--keep-monthly", type=click.IntRange(min=0), help="Monthly points to keep (at first: 6)."),
+    )
+)
+
+
+async def _make_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
+    change = pick_given(options, ("schedule", "time_zone"))
+    if keep := pick_given(options, _PERIODS, prefix="keep_"):
+        change["keep"] = (await fetch_policy(client) or {}).get("keep", {}) | keep
+    return change
+
+
+@click.command()
+@click.argument("location")
+@passphrase_option(required=True, help="File with the passphrase that encrypts all backups.")
+@location_options
+@_policy_options
+@pass_session
+def init(session: Session, location: str, passphrase: str, **options: Any) -> None:
+    """Back up the whole cluster to LOCATION from now on.
+
+    LOCATION is s3://BUCKET/PREFIX, or a directory that all nodes share. An existing repository is reused. Run the
+    command again to change the location or its credentials.
+    """
+    body = {"target": parse_location(location, options).body, "passphrase": passphrase}
+
+    async def work(client: AsyncRequests) -> Any:
+        change = await _make_change(client, options)
+        return (await client.request("PUT", _PATH, body=body | change, timeout_s=_INIT_TIMEOUT_S)).data
+
+    policy = _show_policy(session, session.ask(work))
+    if session.output == "table":
+        click.echo(_describe_recovery(policy))
+
+
+def _show_policy(session: Session, response: dict[str, Any]) -> Any:
+    policy = print_warnings(session.output, response)
+    show(session.output, describe_policy(policy) if session.output == "table" else policy)
+    return policy
+
+
+def _describe_recovery(policy: Mapping[str, Any]) -> str:
+    import shlex
+
+    target, kept = policy["target"], [f"the location: {policy['location']}"]
+    words = [target.get("path") or f"s3://{target['bucket']}/{target.get('prefix', '')}", "--passphrase-file", "FILE"]
+    for field in ("endpoint", "region", "addressing_style", "access_key_id"):
+        words += [f"--s3-{field.replace('_', '-')}", target[field]] if target.get(field) else []
+    if target.get("access_key_id"):
+        kept.append(f"the S3 access key {target['access_key_id']}, and its secret key")
+        words += ["--s3-secret-key-file", "KEY_FILE"]
+    kept.append("the passphrase; nobody can read the backups without it")
+    return "\n".join(
+        (
+            "\nKeep these outside the cluster, for example in a password manager:",
+            *(f"  - {each}" for each in kept),
+            "To restore everything on a new server:",
+            f"  ./scripts/install --restore {shlex.join(words)}",
+            "`hivemind backup run` makes a backup now.",
+        )
+    )
+
+
+@click.command("set")
+@click.argument("stack", required=False)
+@_policy_options
+@click.option("--exclude", multiple=True, metavar="VOLUME|PATH", help="Volume or host path that needs no backup.")
+@click.option("--no-exclude", multiple=True, metavar="VOLUME|PATH", help="Remove an exclusion.")
+@click.option("--max-freeze", metavar="DURATION", help="Longest freeze of the stack's containers (at first: 2s).")
+@pass_session
+def set_settings(
+    session: Session, stack: str | None, exclude: Sequence[str], no_exclude: Sequence[str], **options: Any
+) -> None:
+    """Change the backups of STACK, or without it the cluster's schedule and retention.
+
+    With --schedule default, a stack follows the cluster's schedule again.
+    """
+    given = {name for name, value in options.items() if value is not None}
+    if not (given or exclude or no_exclude):
+        raise click.UsageError("expected a setting to change, such as --schedule")
+    if stack is None and (exclude or no_exclude or "max_freeze" in given):
+        raise click.UsageError("--exclude, --no-exclude and --max-freeze need a STACK")
+    if stack is not None and given - {"schedule", "max_freeze"}:
+        raise click.UsageError("--time-zone and --keep-… apply to the whole cluster: expected no STACK")
+
+    async def change_policy(client: AsyncRequests) -> Any:
+        return await client.patch(_PATH, await _make_change(client, options))
+
+    async def change_stack(client: AsyncRequests) -> Any:
+        path = f"/backups/stacks/{path_part(stack or '')}"
+        settings = (await client.get(path))["settings"] | pick_given(options, ("schedule", "max_freeze"))
+        if unknown := sorted(set(no_exclude).difference(settings["exclude"])):
+            raise click.UsageError(f"--no-exclude: {unknown[0]!r} is not excluded")
+        settings["exclude"] = sorted({*settings["exclude"], *exclude}.difference(no_exclude))
+        return await client.put(path, settings | ({"schedule": None} if settings["schedule"] == "default" else {}))
+
+    if stack is None:
+        _show_policy(session, session.ask(change_policy))
+    else:
+        show(session.output, session.ask(change_stack))
+
+
+@click.command("passphrase")
+@passphrase_option(required=True, help="File with the new passphrase.")
+@pass_session
+def change_passphrase(session: Session, passphrase: str) -> None:
+    """Change the passphrase of the repository, for all its recovery points."""
+    show(session.output, session.ask(lambda client: client.post("/backups/passphrase", {"passphrase": passphrase})))
+
+
+@click.command()
+@add_yes_option
+@pass_session
+def disable(session: Session, yes: bool) -> None:
+    """Stop all backups. The repository is kept, and `backup init` resumes them."""
+    confirm("Stop the backups of all stacks?", yes=yes)
+    show(session.output, session.ask(lambda client: client.delete(_PATH)))

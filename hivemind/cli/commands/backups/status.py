@@ -1,0 +1,93 @@
+"""``hivemind backup status``, and the part of ``hivemind status`` about backups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.client import ApiError
+from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.terminal_text import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.client._async.requests import AsyncRequests
+
+_SUMMARY = {"STACK": "name", "BACKUP": "status", "LAST GOOD": "last_success_at"}
+_COLUMNS = {**_SUMMARY, "CONSISTENCY": "consistency", "NEXT": "next_backup_at", "EXCLUDED": "excluded"}
+_MOST_STACKS = 10
+_MOST_NAMES = 10
+
+
+async def fetch_policy(client: AsyncRequests) -> dict[str, Any] | None:
+    """Return None if there is no policy, or if the user sees only some namespaces."""
+    try:
+        policy: dict[str, Any] = await client.get("/backups/policy")
+    except ApiError as error:
+        if error.status not in (403, 404):
+            raise
+        return None
+    return policy
+
+
+def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "location": policy["location"],
+        "schedule": f"{policy['schedule']} ({policy['time_zone']})",
+        "retention": ", ".join(f"{count} {period}" for period, count in policy["keep"].items()),
+    }
+
+
+@click.command()
+@click.argument("stack", required=False)
+@pass_session
+def status(session: Session, stack: str | None) -> None:
+    """Show the last good backup of each stack, and the data that has none."""
+    policy = session.ask(fetch_policy)
+    if stack is None:
+        stacks = fetch_all_rows(session, "/backups/stacks", "stacks")
+    else:
+        stacks = [session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))]
+    if session.output != "table":
+        show(session.output, {"policy": policy, "stacks": stacks})
+        return
+    if policy is not None:
+        show("table", describe_policy(policy) | {"state_stored_at": policy["state_stored_at"]})
+    show("table", [{**each, "excluded": ", ".join(each["settings"]["exclude"])} for each in stacks], _COLUMNS)
+    remarks = [f"{e['name']}: {e['message']}" for e in stacks if e["message"] and e["status"] != "unprotected"]
+    if policy is not None and policy["state_error"]:
+        remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
+    for remark in (*remarks, *_describe_gaps(stacks)):
+        print_remark(escape_controls(remark))
+
+
+def print_backup_summary(session: Session) -> None:
+    """Print the stacks that need attention first. Nothing for users without the permission, and for older nodes."""
+    try:
+        stacks = fetch_all_rows(session, "/backups/stacks", "stacks")
+    except ApiError as error:
+        if error.status not in (401, 403, 404):
+            raise
+        return
+    stacks = [each for each in stacks if each["unprotected"] or each["status"] != "unprotected"]
+    stacks.sort(key=lambda each: (each["status"] != "failed", not each["unprotected"], each["last_success_at"] or ""))
+    if any(each["status"] != "unprotected" for each in stacks):
+        show("table", stacks[:_MOST_STACKS], _SUMMARY)
+    for remark in _describe_gaps(stacks[:_MOST_STACKS]):
+        print_remark(escape_controls(remark))
+    if stacks[_MOST_STACKS:]:
+        print_remark(f"and {len(stacks) - _MOST_STACKS} more stacks: `hivemind backup status`")
+
+
+def _describe_gaps(stacks: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    for stack in stacks:
+        for reason in dict.fromkeys(each["reason"] for each in stack["unprotected"]):
+            names = [each["name"] for each in stack["unprotected"] if each["reason"] == reason]
+            more = f" and {len(names) - _MOST_NAMES} more" if names[_MOST_NAMES:] else ""
+            yield f"{stack['name']}: no backup of {', '.join(names[:_MOST_NAMES])}{more} ({reason})"
+    yield from {each["message"] for each in stacks if each["status"] == "unprotected"}

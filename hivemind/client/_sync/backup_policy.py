@@ -1,0 +1,49 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of backup policy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations, given
+from hivemind.client.answers import typed
+
+
+class SyncBackupPolicyMethods(SyncOperations):
+    """The operations of backup policy."""
+
+    def backup_policy(self) -> models.BackupPolicyDetail:
+        """Get the backup policy."""
+        return typed(self.get("/backups/policy"), models.BackupPolicyDetail)
+
+    def init_backups(
+        self,
+        target: Mapping[str, Any],
+        passphrase: str,
+        *,
+        schedule: str | None = None,
+        time_zone: str | None = None,
+        keep: Mapping[str, Any] | None = None,
+    ) -> models.BackupPolicyDetail:
+        """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
+        body = given(
+            {"target": target, "passphrase": passphrase, "schedule": schedule, "time_zone": time_zone, "keep": keep}
+        )
+        return typed(self.put("/backups/policy", body), models.BackupPolicyDetail)
+
+    def update_backup_policy(
+        self, *, schedule: str | None = None, time_zone: str | None = None, keep: Mapping[str, Any] | None = None
+    ) -> models.BackupPolicyDetail:
+        """Change the schedule or the retention of all backups."""
+        body = given({"schedule": schedule, "time_zone": time_zone, "keep": keep})
+        return typed(self.patch("/backups/policy", body), models.BackupPolicyDetail)
+
+    def delete_backup_policy(self) -> models.Done:
+        """Stop all backups, and forget the repository. Its contents are kept."""
+        return typed(self.delete("/backups/policy"), models.Done)
+
+    def change_backup_passphrase(self, passphrase: str) -> models.Done:
+        """Change the passphrase of the repository, for all its recovery points."""
+        return typed(self.post("/backups/passphrase", {"passphrase": passphrase}), models.Done)

@@ -1,0 +1,93 @@
+"""Finds out what a directory holds, and whether it has changed. It blocks, so call it in a worker thread."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec import Struct
+
+from runtime.volumes import browsing
+from runtime.volumes.results import PathMissing, PathRefused
+
+_DATABASE_NAMES = re.compile(
+    r"pg_control|ibdata1|aria_log_control|WiredTiger\.wt|data\.mdb|MANIFEST-[0-9]{6}|appendonly\.aof.*|master\.mdf"
+    r"|segments_[0-9a-z]{1,4}|format_version\.txt|.*\.(mv\.db|duckdb|sqlite3?)"
+)
+"""PostgreSQL, MySQL, MariaDB, MongoDB, LMDB, LevelDB and RocksDB, Redis, SQL Server, Lucene, ClickHouse, H2, DuckDB."""
+_SQLITE_MAGIC = b"SQLite format 3\0"
+_BOLT_MAGIC = b"\xed\xda\x0c\xed"
+_SMALLEST_PAGE_BYTES = 512
+_UNREADABLE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
+
+
+class Scan(Struct):
+    """The files of a directory.
+
+    Attributes:
+        fingerprint: differs after any change of a file; None if not all files could be seen.
+        changed_at_s: the newest ctime.
+        database: the path of a file that belongs to a database, or "".
+    """
+
+    fingerprint: int | None
+    changed_at_s: float
+    size_bytes: int = 0
+    database: str = ""
+
+
+def scan_directory(root: Path, checkpoint: Callable[[], None]) -> Scan:
+    """`checkpoint` is called often, and may raise to end the scan. Raises OSError."""
+    top = root.stat()
+    scan, waiting = Scan(top.st_ctime_ns, top.st_ctime), [str(root)]
+
+    def skip(error: OSError) -> None:
+        if error.errno not in _UNREADABLE:
+            raise error
+        scan.fingerprint = None
+
+    while waiting:
+        try:
+            entries = os.scandir(waiting.pop())
+        except OSError as error:
+            skip(error)
+            continue
+        with entries:
+            for entry in entries:
+                checkpoint()
+                try:
+                    if _add_entry(scan, root, entry):
+                        waiting.append(entry.path)
+                except OSError as error:
+                    skip(error)
+    return scan
+
+
+def _add_entry(scan: Scan, root: Path, entry: os.DirEntry[str]) -> bool:
+    """Return whether the entry is a directory."""
+    status = entry.stat(follow_symlinks=False)
+    scan.changed_at_s = max(scan.changed_at_s, status.st_ctime)
+    if scan.fingerprint is not None:
+        scan.fingerprint += hash((entry.path, status.st_ino, status.st_ctime_ns, status.st_size))
+    if stat.S_ISREG(status.st_mode):
+        scan.size_bytes += status.st_size
+        if not scan.database and _is_database(root, entry, status.st_size):
+            scan.database = os.fsencode(os.path.relpath(entry.path, root)).decode(errors="replace")[-200:]
+    return stat.S_ISDIR(status.st_mode)
+
+
+def _is_database(root: Path, entry: os.DirEntry[str], size_bytes: int) -> bool:
+    if _DATABASE_NAMES.fullmatch(entry.name):
+        return True
+    if not size_bytes or size_bytes % _SMALLEST_PAGE_BYTES:
+        return False
+    try:
+        with browsing.open_file(root, os.path.relpath(entry.path, root)) as file:
+            head = file.read(20)
+    except (PathMissing, PathRefused):
+        return False  # A container has replaced it meanwhile.
+    return head.startswith(_SQLITE_MAGIC) or head[16:] == _BOLT_MAGIC

@@ -1,0 +1,66 @@
+"""The steps of a capture. All raise VolumeError, and name volumes by their keys.
+
+OPEN comes first and FINISH last. In between, each volume is read by FREEZE and CAPTURE, by DUMP, or by READ_LIVE.
+A later step replaces the result of an earlier one.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.backup import Dump
+from consensus.model.recovery_point import RepositoryAccess, VolumeEntry
+from runtime.peers.nodes import NOTHING, Service
+from runtime.volumes.gateway import VOLUME_ERRORS
+
+NO_FREEZER = "the containers cannot be frozen on their node"
+"""A result of CAPTURE that another attempt would not change."""
+_LONG_S = 30 * 86400.0
+"""A node ends a step that makes no progress, and the peer channel notices a failed node."""
+
+
+class Step(Struct, frozen=True, kw_only=True):
+    stack: str
+    point: str
+    volumes: tuple[str, ...] = ()
+
+
+class Opening(Step, frozen=True, kw_only=True):
+    """Plain volumes are uploaded while their containers run, except for those that will be `dumped`."""
+
+    dumped: tuple[str, ...] = ()
+
+
+class Freezing(Step, frozen=True, kw_only=True):
+    """`is_optional`: whether the containers may keep running if snapshots alone can capture the volumes."""
+
+    limit_s: float
+    is_optional: bool
+
+
+class Dumping(Step, frozen=True, kw_only=True):
+    dump: Dump
+
+
+class VolumeFacts(Struct, frozen=True):
+    """`database` is the path of a database's file in the volume, or ""."""
+
+    is_pooled: bool
+    database: str
+
+
+class Progress(Struct, frozen=True):
+    done_bytes: int = 0
+    total_bytes: int = 0
+
+
+OPEN = Service("capture.open", Opening, dict[str, VolumeFacts], _LONG_S, VOLUME_ERRORS)
+FREEZE = Service("capture.freeze", Freezing, NOTHING, _LONG_S, VOLUME_ERRORS)
+CAPTURE = Service("capture.capture", Step, str, _LONG_S, VOLUME_ERRORS)
+"""Also thaws the containers. Returns why the volumes were not captured at one instant; "" if they were."""
+DUMP = Service("capture.dump", Dumping, NOTHING, _LONG_S, VOLUME_ERRORS)
+READ_LIVE = Service("capture.read_live", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
+FINISH = Service("capture.finish", Step, list[VolumeEntry], _LONG_S, VOLUME_ERRORS)
+PROGRESS = Service("capture.progress", Step, Progress, 2.0, VOLUME_ERRORS)
+PROBE = Service("capture.probe", RepositoryAccess, NOTHING, 60.0, VOLUME_ERRORS)
+"""Tests whether the node can use a repository."""

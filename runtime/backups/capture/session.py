@@ -1,0 +1,279 @@
+"""Captures the volumes that one stack has on this node. `services` describes the steps.
+
+A pooled volume is read from a snapshot. A plain one is uploaded while its containers run, and what they have changed
+is read again while they are frozen. A plain volume that does not change at all needs no freeze, however large it is.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.model.backup import Dump
+from consensus.model.namespace import short
+from consensus.model.recovery_point import Consistency, StoredData, VolumeEntry
+from runtime.backups.capture.scan import Scan, scan_directory
+from runtime.backups.capture.services import Dumping, Freezing, Opening, Progress, Step, VolumeFacts
+from runtime.backups.capture.writers import Freeze, list_writers
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.files import FilesBackup
+from runtime.engine.base import Engine
+from runtime.volumes.backups.dumps import DumpCommands, StderrTail
+from runtime.volumes.backups.increment_format import SETTLED_S
+from runtime.volumes.backups.runner import PATIENCE_S
+from runtime.volumes.backups.slots import Slots
+from runtime.volumes.backups.volume_backups import SnapshotWitness
+from runtime.volumes.data import VolumeData
+from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.mirrors.instants import Source, try_instant
+from runtime.volumes.pool.pool import remove_tree
+from runtime.volumes.results import DumpFailed, VolumeBusy
+
+log = structlog.get_logger()
+
+_SNAPSHOT_ATTEMPTS = 3
+_TICK_S = 1.0
+"""Two changes within the resolution of a file system's times may leave the same ctime."""
+
+
+class CaptureDeps(Struct, frozen=True, kw_only=True):
+    """What captures need of their node.
+
+    Attributes:
+        scratch: a directory on disk for the changes that are read during a freeze.
+        find_witness: for the volume of a database that sends its WAL to the repository.
+    """
+
+    node_id: str
+    engine: Engine
+    data: VolumeData
+    dumps: DumpCommands
+    repositories: Repositories
+    slots: Slots
+    scratch: Path
+    find_witness: Callable[[str], Awaitable[SnapshotWitness | None]]
+
+
+@dataclass
+class _Volume:
+    """`snapshots` is the directory for those of a pooled volume. `is_quiet`: whether it still equals its upload."""
+
+    name: str
+    engine_name: str
+    directory: Path
+    line: str
+    scan: Scan
+    has_writers: bool
+    snapshots: Path | None
+    is_quiet: bool = False
+    done_bytes: int = 0
+    consistency: Consistency = "live"
+    files: FilesBackup | None = None
+    snapshot: tuple[Path, float] | None = None
+    dump: tuple[Dump, StoredData] | None = None
+    witness: SnapshotWitness | None = None
+    warning: str = ""
+
+    def count(self, size_bytes: int) -> None:
+        self.done_bytes += size_bytes
+
+
+class Session:
+    """One task must run all steps, and close `stack` afterwards. The steps raise VolumeError and StoreError."""
+
+    def __init__(self, deps: CaptureDeps, stack: AsyncExitStack, number: int) -> None:
+        self._deps = deps
+        self._stack = stack
+        self._number = number
+        self._volumes: dict[str, _Volume] = {}
+        self._freeze = Freeze(deps.engine, (), 0.0)
+
+    @property
+    def read_bytes(self) -> int:
+        """The bytes of all passes so far."""
+        return sum(each.done_bytes for each in self._volumes.values())
+
+    @property
+    def progress(self) -> Progress:
+        sizes = [(each.done_bytes, each.scan.size_bytes) for each in self._volumes.values()]
+        return Progress(sum(map(min, sizes)), sum(size for _, size in sizes))
+
+    async def open(self, step: Opening) -> dict[str, VolumeFacts]:
+        await self._stack.enter_async_context(self._deps.slots.take(PATIENCE_S))
+        await self._deps.repositories.open().check()
+        for name in step.volumes:
+            self._volumes[name] = await self._open_volume(name)
+        for volume in self._volumes.values():
+            if volume.snapshots is None and volume.name not in step.dumped:
+                await self._upload(step, volume, volume.directory, time.time())
+            else:
+                volume.is_quiet = False
+        await self._check_quiet(self._select(step))
+        return {v.name: VolumeFacts(v.snapshots is not None, v.scan.database) for v in self._volumes.values()}
+
+    async def _open_volume(self, name: str) -> _Volume:
+        found, snapshots = await self._stack.enter_async_context(self._deps.data.reading(name))
+        if snapshots is not None:
+            snapshots /= f"backup-{secrets.token_hex(8)}"
+            with disk_errors(name):
+                await trio.Path(snapshots).mkdir()
+            self._stack.push_async_callback(_remove_snapshots, snapshots)
+        has_writers = any(each.status == "running" for each in await list_writers(self._deps.engine, [found.name]))
+        settled_s, directory = time.time() - (SETTLED_S if has_writers else _TICK_S), Path(found.path)
+        scan = await _scan(name, directory)
+        is_quiet = scan.fingerprint is not None and scan.changed_at_s < settled_s
+        return _Volume(name, found.name, directory, self._deps.data.line(name), scan, has_writers, snapshots, is_quiet)
+
+    def _select(self, step: Step) -> list[_Volume]:
+        return [self._volumes[name] for name in step.volumes]
+
+    async def _open_files(self, step: Step, volume: _Volume) -> FilesBackup:
+        if volume.files is None:
+            repository = self._deps.repositories.open()
+            previous = await repository.find_previous(step.stack, short(volume.name))
+            volume.files = await self._stack.enter_async_context(
+                repository.begin_files(
+                    step.stack, step.point, previous, scratch=self._deps.scratch, progress=volume.count
+                )
+            )
+        return volume.files
+
+    async def _upload(self, step: Step, volume: _Volume, directory: Path, began_s: float) -> None:
+        with disk_errors(volume.name):
+            await (await self._open_files(step, volume)).upload(directory, began_s=began_s)
+
+    async def _check_quiet(self, volumes: Sequence[_Volume]) -> bool:
+        """Return whether all volumes that were quiet still are."""
+        quiet = [each for each in volumes if each.is_quiet]
+        for volume in quiet:
+            volume.is_quiet = (await _scan(volume.name, volume.directory)).fingerprint == volume.scan.fingerprint
+        return all(each.is_quiet for each in quiet)
+
+    async def freeze(self, step: Freezing) -> None:
+        busy = [each for each in self._select(step) if not each.is_quiet]
+        for volume in busy:
+            if volume.snapshots is not None:
+                volume.witness = await self._deps.find_witness(volume.name)
+        if step.is_optional and all(each.snapshots is not None for each in busy):
+            busy = []
+        self._freeze = Freeze(self._deps.engine, [each.engine_name for each in busy], step.limit_s)
+        self._stack.push_async_callback(self._freeze.aclose)
+        await self._freeze.begin()
+
+    async def capture(self, step: Step) -> str:
+        volumes, freeze, is_instant = self._select(step), self._freeze, False
+        try:
+            if not freeze.problem:
+                with trio.move_on_at(freeze.deadline_s):
+                    is_instant = await self._take_snapshots(volumes)
+                    for volume in volumes:
+                        if volume.snapshots is None and not volume.is_quiet:
+                            with disk_errors(volume.name):
+                                await (await self._open_files(step, volume)).stage(volume.directory)
+            await freeze.end()
+        finally:
+            await freeze.aclose()
+        if freeze.problem or not is_instant or not await self._check_quiet(volumes):
+            return freeze.problem or "the volumes changed while they were captured"
+        for volume in volumes:
+            volume.consistency = "snapshot" if volume.snapshot else "frozen" if volume.has_writers else "stopped"
+            if volume.witness is not None:
+                await volume.witness.note_snapshot()
+        return ""
+
+    async def _take_snapshots(self, volumes: Sequence[_Volume]) -> bool:
+        """Return whether the pooled ones among `volumes` now have snapshots of one instant."""
+        sources = {each.name: Source(each.directory, each.snapshots) for each in volumes if each.snapshots is not None}
+        for _ in range(_SNAPSHOT_ATTEMPTS if sources else 0):
+            began_s, names = time.time(), dict.fromkeys(sources, secrets.token_hex(8))
+            with disk_errors(", ".join(sources)):
+                taken = await trio.to_thread.run_sync(partial(try_instant, sources, {}, names))
+            if taken is not None:
+                for name, snapshot in taken.items():
+                    self._volumes[name].snapshot = snapshot.path, began_s
+                return True
+        return not sources
+
+    async def dump(self, step: Dumping) -> None:
+        (volume,), commands, stderr = self._select(step), self._deps.dumps, StderrTail()
+        try:
+            task = await commands.find_replica(volume.name, step.dump.app)
+            async with commands.dump_approved(volume.name, step.dump, task, stderr) as pieces:
+                repository, counted = self._deps.repositories.open(), _Counted(pieces, volume)
+                data = await repository.write_dump(step.stack, step.point, counted, volume.scan.size_bytes)
+        except DumpFailed as error:
+            raise DumpFailed(stderr.explain(str(error))) from error
+        volume.dump, volume.consistency, volume.warning = (step.dump, data), "dump", "; ".join(stderr.warnings)
+
+    async def read_live(self, step: Step) -> None:
+        await self._check_quiet(self._select(step))
+        for volume in self._select(step):
+            volume.snapshot = volume.witness = None
+            volume.consistency = "stopped" if volume.is_quiet else "live"
+            if not volume.is_quiet:
+                await self._upload(step, volume, volume.directory, time.time())
+
+    async def finish(self, step: Step) -> list[VolumeEntry]:
+        return [await self._finish_volume(step, volume) for volume in self._select(step)]
+
+    async def _finish_volume(self, step: Step, volume: _Volume) -> VolumeEntry:
+        if volume.dump is not None:
+            dump, data = volume.dump
+        else:
+            if volume.snapshot is not None:
+                await self._upload(step, volume, *volume.snapshot)
+            with disk_errors(volume.name):
+                dump, data = Dump(), await (await self._open_files(step, volume)).finish()
+        # Files that vanish are left out, so the archive of a deleted volume would look complete.
+        if (await self._deps.data.locate(volume.name)).name != volume.engine_name:
+            raise VolumeBusy(f"the data of volume {short(volume.name)} was replaced meanwhile")
+        return VolumeEntry(
+            name=short(volume.name),
+            consistency=volume.consistency,
+            data=data,
+            dump=dump.preset or "",
+            app=dump.app or "",
+            node=self._deps.node_id,
+            line=volume.line,
+            warning=volume.warning,
+        )
+
+    def note_stored(self) -> None:
+        """Make the snapshots of databases base backups, once the recovery point exists."""
+        for volume in self._volumes.values():
+            if volume.witness is not None:
+                volume.witness.note_stored(self._number)
+
+
+class _Counted(AsyncIterator[bytes]):
+    def __init__(self, pieces: AsyncIterator[bytes], volume: _Volume) -> None:
+        self._pieces = pieces
+        self._volume = volume
+
+    async def __anext__(self) -> bytes:
+        piece = await anext(self._pieces)
+        self._volume.count(len(piece))
+        return piece
+
+
+async def _scan(name: str, directory: Path) -> Scan:
+    with disk_errors(name):
+        return await trio.to_thread.run_sync(scan_directory, directory, trio.from_thread.check_cancelled)
+
+
+async def _remove_snapshots(folder: Path) -> None:
+    with trio.CancelScope(shield=True):
+        try:
+            await trio.to_thread.run_sync(remove_tree, folder)
+        except OSError as error:
+            # The next daemon removes them.
+            log.warning("backup_snapshot_not_removed", folder=str(folder), reason=str(error))

@@ -1,0 +1,40 @@
+"""Opens repositories with the cluster's keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from consensus.model.recovery_point import RepositoryAccess
+from consensus.queries.stack_backups import NO_POLICY
+from consensus.store.state import State
+from runtime.backups.repository.repository import Repository, open_repository
+from runtime.user_urls import UserUrls
+from runtime.volumes.backups.store import StoreError
+
+
+class Repositories:
+    """Keeps the policy's repository open, with its connections and its cache. `urls` checks guarded endpoints."""
+
+    def __init__(self, get_state: Callable[[], State], unseal: Callable[[bytes], bytes], urls: UserUrls) -> None:
+        self._get_state = get_state
+        self._unseal = unseal
+        self._urls = urls
+        self._own: tuple[RepositoryAccess, Repository] | None = None
+
+    def open(self, access: RepositoryAccess | None = None) -> Repository:
+        """Return a repository, by default the policy's. In a rehearsal it is read-only. Raises StoreError."""
+        policy = self._get_state().backup_policy
+        if access is not None and (policy is None or access != policy.access):
+            return self._open(access)
+        if policy is None:
+            raise StoreError(NO_POLICY)
+        if self._own is None or self._own[0] != policy.access:
+            self._own = policy.access, self._open(policy.access)
+        return self._own[1]
+
+    def _open(self, access: RepositoryAccess) -> Repository:
+        state, get_state, urls = self._get_state(), self._get_state, self._urls
+        incarnation = "" if state.cluster is None or state.is_rehearsal else state.cluster.id
+        return open_repository(
+            access, self._unseal, incarnation, lambda host, port: urls.addresses(host, port, cluster=get_state())
+        )
