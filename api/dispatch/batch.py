@@ -112,51 +112,79 @@ async def _run_one(call: Call, names: Names | None) -> Result:
 
 
 async def run_atomically(
-    batch: Call, operations: Sequence[Operation], *, titles: Sequence[str] = (), last: Sequence[AnyCommand] = ()
+    batch: Call,
+    operations: Sequence[Operation],
+    *,
+    titles: Sequence[str] = (),
+    first: Sequence[AnyCommand] = (),
+    last: Sequence[AnyCommand] = (),
 ) -> list[Result]:
     """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
 
     `last` are commands of the request itself, which are applied after them, and have the last titles. The handler
-    must authorise them: the namespaces of the route's permission do not limit them.
+    must authorise them: the namespaces of the route's permission do not limit them. `first` are such commands that are
+    applied before the operations.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.
     """
     titles = titles or [f"operation {number}" for number in range(len(operations))]
     async with trio.open_nursery() as nursery:
-        prepared = await _prepare_all(batch, operations, titles, nursery)
+        prepared = await _prepare_all(batch, operations, titles, first, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        parts = [(one.reach, one.require_command()) for one in prepared]
+        parts = _list_parts(first, prepared)
         if last:
             parts += [(None, command) for command in last]
             target = f"{batch.target}, with {target}" if target else batch.target
         outcome = await batch.submit_batch(parts, target=target)
         if isinstance(outcome, Refusal):
-            raise _make_batch_error(translate_refusal(outcome), titles[outcome.operation or 0])
+            raise _explain_refusal(outcome, titles, first)
         if not isinstance(outcome, Batched):
             raise TypeError(f"expected Batched as the outcome of a batch, got {type(outcome).__name__}")
-        for one, its_outcome in zip(prepared, outcome.outcomes[: len(prepared)], strict=True):
+        for one, its_outcome in zip(prepared, outcome.outcomes[len(first) :][: len(prepared)], strict=True):
             one.resume(its_outcome)
     return [one.result for one in prepared]
 
 
-async def rehearse(batch: Call, operations: Sequence[Operation], titles: Sequence[str], *, applied: bool) -> None:
+async def rehearse(
+    batch: Call,
+    operations: Sequence[Operation],
+    titles: Sequence[str],
+    *,
+    applied: bool,
+    first: Sequence[AnyCommand] = (),
+) -> None:
     """Raise the ApiError that `run_atomically` would, and change nothing.
 
     `applied`: whether to look for the cluster's refusals, too, and not only for those of the handlers.
     """
     async with trio.open_nursery() as nursery:
-        prepared = await _prepare_all(batch, operations, titles, nursery)
+        prepared = await _prepare_all(batch, operations, titles, first, nursery)
         nursery.cancel_scope.cancel()
-    if applied and (refusal := await batch.predict_refusal([(one.reach, one.require_command()) for one in prepared])):
-        raise _make_batch_error(translate_refusal(refusal), titles[refusal.operation or 0])
+    if applied and (refusal := await batch.predict_refusal(_list_parts(first, prepared))):
+        raise _explain_refusal(refusal, titles, first)
+
+
+def _list_parts(first: Sequence[AnyCommand], prepared: Sequence[_Prepared]) -> list[tuple[Reach | None, AnyCommand]]:
+    return [*((None, command) for command in first), *((one.reach, one.require_command()) for one in prepared)]
+
+
+def _explain_refusal(refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand]) -> ApiError:
+    error, number = translate_refusal(refusal), (refusal.operation or 0) - len(first)
+    return error if number < 0 else _make_batch_error(error, titles[number])
 
 
 async def _prepare_all(
-    batch: Call, operations: Sequence[Operation], titles: Sequence[str], nursery: trio.Nursery
+    batch: Call,
+    operations: Sequence[Operation],
+    titles: Sequence[str],
+    first: Sequence[AnyCommand],
+    nursery: trio.Nursery,
 ) -> list[_Prepared]:
     """Run each handler in `nursery` up to its command. Raises ApiError."""
     prepared, after = [], batch.state
+    for number, command in enumerate(first, len(operations)):
+        after = _preview_command(after, command, number, batch.now_s)
     for number, operation in enumerate(operations):
         one = _Prepared(batch, operation, number, after, titles[number])
         prepared.append(one)

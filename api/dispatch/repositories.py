@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import Conflict
+from consensus.model.recovery_point import RepositoryAccess
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.store import StoreError
@@ -18,9 +19,9 @@ def _make_repositories(deps: Deps) -> Repositories:
 
 
 @contextmanager
-def use_repository(call: Call) -> Iterator[Repository]:
-    """Yield the policy's repository. Its errors become Conflict: the store has retried, so the client should not."""
+def use_repository(call: Call, access: RepositoryAccess | None = None) -> Iterator[Repository]:
+    """Yield a repository, by default the policy's. Its errors become Conflict, because the store has retried."""
     try:
-        yield call.services.get_shared(_make_repositories).open()
+        yield call.services.get_shared(_make_repositories).open(access)
     except StoreError as error:
         raise Conflict(str(error)) from error

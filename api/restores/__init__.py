@@ -1,4 +1,7 @@
 """The objects of stacks on their way into recovery points and back. See `consensus.model.restore`.
 
 objects.py     collects the objects of a namespace; contents.py: adds its secrets
+submission.py  reads a recovery point, admits its restore, and records it
+swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files
+calls.py       the requests in whose name the leader does that
 """

@@ -16,6 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.service import Service
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents
+from consensus.queries.restores import is_finished
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -36,6 +37,7 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
     )
     contents = StackContents(
         namespace=namespace,
+        tenant=state.tenant_by_namespace.get(namespace, ""),
         apps=_overlay({name: as_written(state, app.spec, pins=True) for name, app in apps.items()}, objects.apps),
         jobs=_overlay({name: as_written(state, job.spec) for name, job in jobs.items()}, objects.jobs),
         policies=_overlay(map_rows(state, "network_policies", namespace), objects.policies),
@@ -55,7 +57,7 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
             for name, row in volumes.items()
         },
         volume_policies={name: replace(row, volume=name) for name, row in policies.items()},
-        services=dict(_list_services(state, namespace)),
+        services=dict(list_services(state, namespace)),
         anonymous_volumes={
             name: {key: _shorten(slot) for key, slot in row.slots.items()}
             for name, row in _select(state.app_volumes, keys).items()
@@ -66,6 +68,8 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
             if row.data is not None
         },
         stopped={name: row.replicas for name, row in _select(state.stopped_apps, keys).items()},
+        finished=tuple(name for name in keys if is_finished(state, apps[name].spec)),
+        paused=tuple(name for name, job in jobs.items() if job.is_paused),
         pages={name: apps[name].pages for name in keys if apps[name].pages},
         omitted=list_omitted(state, namespace),
     )
@@ -91,7 +95,7 @@ def _shorten(slot: SlotVolumes) -> SlotVolumes:
     return replace(slot, used=used, unused=unused)
 
 
-def _list_services(state: State, namespace: str) -> Iterator[tuple[str, Service]]:
+def list_services(state: State, namespace: str) -> Iterator[tuple[str, Service]]:
     for name, row in map_rows(state, "services", namespace).items():
         weights = {short(app): weight for app, weight in row.weights.items()}
         saved = replace(row, name=name, created_at_s=0.0, virtual_ip="", weights=weights)

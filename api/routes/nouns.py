@@ -54,6 +54,7 @@ from api.routes import (
     priority_classes,
     prometheus,
     reboots,
+    restores,
     roles,
     route_logins,
     second_factors,
@@ -83,6 +84,7 @@ MODULES = (
     # Before the stacks, which list jobs: clients have a type in the module of the first route that uses it.
     jobs,
     stacks,
+    restores,
     stack_deploys,
     manifests,
     helm_repositories,

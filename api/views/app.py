@@ -55,6 +55,7 @@ from consensus.queries.endings import find_failed_dependency
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.restores import is_held
 from consensus.queries.stranded import list_stranded_volumes
 from consensus.store.anonymous_volumes import describe_loss
 from consensus.store.names import make_reference
@@ -336,7 +337,7 @@ def _is_held_up(task: Task) -> bool:
 
 def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     wanted = app.spec.replicas
-    if state.is_suspended(app.spec.namespace):
+    if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
         return "suspended"
     if not wanted and (not app.spec.is_global or app.name in state.stopped_apps):
         return "scaled_down"

@@ -40,6 +40,7 @@ origin.py          the conditions of a user's command, its idempotency key and i
 ownership.py       the owners of objects, from their creation and when a user leaves
 destinations.py    who has changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
+restore.py         the restores of stacks; restore_swap.py: the entry that replaces their objects and data
 stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
 stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for
 preview.py         previews of pull requests
@@ -108,6 +109,8 @@ from consensus.apply import (
     priority,
     reboot,
     response,
+    restore,
+    restore_swap,
     rows,
     second_factor,
     secret,
@@ -355,6 +358,14 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetDomainPage: domain.set_page,
     commands.SetCatalogSource: catalog_source.set_source,
     commands.DeleteCatalogSource: catalog_source.delete,
+    commands.AdvanceRestore: restore.advance,
+    commands.BeginFetch: restore.begin_fetch,
+    commands.BeginRestore: restore.begin,
+    commands.BeginSwap: restore_swap.begin,
+    commands.FinishSwap: restore_swap.finish,
+    commands.PlaceRestore: restore.place,
+    commands.ReleaseRestore: restore.release,
+    commands.ReportFetch: restore.report_fetch,
     commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.BeginStackDeploy: stack_deploy.begin,
     commands.AdvanceStackDeploy: stack_deploy.advance,

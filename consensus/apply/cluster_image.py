@@ -18,6 +18,7 @@ from consensus.model.job import JobSpec
 from consensus.model.ownership import Person
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, not_found
 from consensus.queries import owners
+from consensus.queries.restores import list_retained_digests
 from consensus.queries.stack_deploys import list_retained_specs
 from consensus.store import lookups
 from consensus.store.state import State
@@ -102,6 +103,7 @@ def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[s
     specs += [state.jobs[key].spec for key in list_keys(state, "jobs", *namespaces)]
     specs += [spec for stack in namespaces for spec in list_retained_specs(state, stack)]
     used = {(spec.namespace, digest_in(image)) for spec in specs for image in images_of(spec)}
+    used |= {(stack, digest) for stack in namespaces for digest in list_retained_digests(state, stack)}
     for deployment in map(state.deployments.__getitem__, list_keys(state, "deployments", *namespaces)):
         if _may_go_on(state, deployment):
             used |= {(deployment.namespace, digest_in(image)) for image in _images_of_deployment(deployment)}

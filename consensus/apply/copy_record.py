@@ -112,6 +112,13 @@ def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False
     )
 
 
+def discard_staged(draft: Draft, volume: str, namespace: str, node_id: str, engine_name: str) -> None:
+    """Let a node remove a copy that it has filled for a restore, and that no replica has ever mounted."""
+    if is_member(draft.state, node_id):
+        _forget_unused(draft, key := copy_id(engine_name))
+        draft.put(DiscardedCopy(id=key, volume=volume, namespace=namespace, node_id=node_id, engine_name=engine_name))
+
+
 def delete_data(draft: Draft, volume: Volume) -> None:
     """Discard the data of a volume that a user deletes.
 

@@ -39,6 +39,7 @@ from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, in
 from consensus.queries.confinement import confines
 from consensus.queries.databases import explain_forbidden_slots, explain_other_major, explain_upgrading
 from consensus.queries.migrations import find_lost_node
+from consensus.queries.restores import is_swapping
 from consensus.queries.writers import list_single_writer_volumes
 
 WAITING = 20
@@ -140,6 +141,11 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     target = rollout.target_spec(app, deployment)
     versions = newest_versions(draft.state, target, by_user=not deployment.reason)
     deployment = replace(deployment, data_versions=versions)
+    if is_swapping(draft.state, app.spec.namespace):
+        spec = rollout.target_spec(app, deployment)
+        if (refusal := _unfit(draft, app, spec) or refused_images(draft, spec)) is None:
+            rollout.complete_at_once(draft, app, deployment)
+        return refusal
     for spec in rollout.new_specs(app, deployment):
         if spec.mode != app.spec.mode:
             return conflict(f"mode: app {app.name!r} is {app.spec.mode}; delete it and deploy it as {spec.mode}")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.apply import apply_command, apply_resolved, batch, naming, ownership, stack_deploy
+from consensus.apply import apply_command, apply_resolved, batch, naming, ownership, restore, stack_deploy
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
@@ -74,6 +74,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
 def _track(draft: Draft) -> None:
     """Update the rows that follow from the whole entry."""
     ownership.track(draft)
+    restore.track(draft)
     stack_deploy.track(draft)
 
 

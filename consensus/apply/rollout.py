@@ -418,11 +418,30 @@ def scale_deployment(draft: Draft, app: App, replicas: int) -> None:
         draft.put_app(replace(app, standby=replace(standby, replicas=replicas)))
 
 
-def end_with_app(draft: Draft, app: App) -> None:
-    """Fail all unfinished deployments of an app that is being deleted."""
+def complete_at_once(draft: Draft, app: App, deployment: Deployment) -> None:
+    """Give an app without replicas its new spec, without hooks, snapshots or an automatic rollback."""
+    spec = target_spec(app, deployment).sized(deployment.replicas)
+    revision, app = draft.put_spec(spec), replace(app, data_versions=deployment.data_versions)
+    provide_volumes(draft, spec)
+    before = set_spec(draft, record_followed(draft.state, app, spec), spec, revision, f"restored: {spec.image}")
+    done = replace(deployment, started_at_s=draft.time_s, old_revision=before, new_revisions=(revision,), promoted=True)
+    done = finish(draft, draft.state.apps[app.name], done, DeploymentStatus.COMPLETED, "restored with its data")
+    emit(draft, EventType.DEPLOYMENT_COMPLETED, done)
+
+
+def abandon(draft: Draft, app: App, message: str) -> None:
+    """End the deployments of an app without replicas. It keeps its present spec."""
+    running = draft.state.find_deployment(app)
+    end_with_app(draft, app, message)
+    draft.put_app(replace(end_standby(draft, app), rollout="", failed_rollout=""))
+    if running is not None:
+        draft.forget_unused_specs(app.name, [running.old_revision, *running.new_revisions])
+
+
+def end_with_app(draft: Draft, app: App, message: str = "the app was deleted") -> None:
+    """Fail all unfinished deployments of an app."""
     for deployment in draft.state.list_deployments(app.name):
         if not deployment.status.finished:
-            message = "the app was deleted"
             stop_hooks(draft, deployment, message)
             failed = put_deployment(
                 draft, deployment, status=DeploymentStatus.FAILED, completed_at_s=draft.time_s, message=message

@@ -23,6 +23,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped
+from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
 from consensus.store import lookups
 from consensus.store.state import State
@@ -37,6 +38,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     expected = (1, 0) if previous is None else (previous.number + 1, previous.version)
     if (row.number, command.previous_version) != expected:
         return conflict(f"another deploy of stack {row.stack!r} has changed it meanwhile")
+    if restoring := explain_restoring(draft.state, row.stack):
+        return conflict(restoring)
     down = {short(app.name) for app in _list_members(draft.before, "apps", row.stack) if is_down(draft.before, app)}
     if previous is not None and not previous.status.is_final:
         message = f"superseded by deploy {row.number} of {row.author.username}"
@@ -84,6 +87,12 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
         message=command.message or row.message,
     )
     return Done()
+
+
+def supersede(draft: Draft, stack: str, message: str) -> None:
+    """End the stack's open deploy, if it has one, without a rollback."""
+    if (row := find_open_deploy(draft.state, stack)) is not None:
+        _put(draft, row, status=StackDeployStatus.FAILED, message=message)
 
 
 def _put(draft: Draft, row: StackDeploy, **changes: Any) -> None:

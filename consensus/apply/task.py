@@ -20,6 +20,7 @@ from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStat
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
 from consensus.queries.lost_replicas import is_on_lost_node
+from consensus.queries.restores import is_task_held
 from consensus.queries.volume_groups import may_mount_on
 from consensus.queries.volume_moves import find_resuming_node
 from consensus.queries.writers import waits_for_node
@@ -50,7 +51,7 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             draft.put_task(replace(task, placement_message=placement.message, waits_for=placement.waits_for))
             continue
         node = draft.state.nodes.get(placement.node_id)
-        if node is not None and _takes(draft, node, task):
+        if node is not None and _takes(draft, node, task) and not is_task_held(draft.state, task):
             if not may_mount_on(draft.state, task, node.id) or not _hold_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)

@@ -140,6 +140,14 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
     return _restart_users(draft, volume, node_id, switch)
 
 
+def swap(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo) -> None:
+    """Give a volume that no container uses a new or a kept copy."""
+    volume_group.exchange_data(draft, volume.name, node_id, engine_name)
+    if volume.node_id is None:
+        volume_group.set_default_policy(draft, volume.name)
+    _restore(draft, volume, node_id, engine_name, order)
+
+
 def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[[], None]) -> Refusal | None:
     """Call `switch`, which gives the volume data on `node_id`, and replace the replicas that have the present data."""
     state, name = draft.state, short(volume.name)

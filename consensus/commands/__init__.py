@@ -29,6 +29,7 @@ node.py            nodes
 overlay.py         the overlay
 ownership.py       the owners of objects
 pipeline.py        pipelines and their runs
+restore.py         the restores of stacks
 stack.py           the deploys of stacks, and their rollback targets
 preview.py         previews of pull requests
 priority.py        priority classes
@@ -219,6 +220,16 @@ from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullReq
 from consensus.commands.priority import CreatePriorityClass, DeletePriorityClass
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
 from consensus.commands.response import ClaimRequest, StoreResponses
+from consensus.commands.restore import (
+    AdvanceRestore,
+    BeginFetch,
+    BeginRestore,
+    BeginSwap,
+    FinishSwap,
+    PlaceRestore,
+    ReleaseRestore,
+    ReportFetch,
+)
 from consensus.commands.second_factor import (
     BeginSecondFactor,
     ConfirmSecondFactor,
@@ -520,6 +531,14 @@ AnyCommand = (
     | ReportPoll
     | WatchStackFiles
     | SetStackCheckpoint
+    | AdvanceRestore
+    | BeginFetch
+    | BeginRestore
+    | BeginSwap
+    | FinishSwap
+    | PlaceRestore
+    | ReleaseRestore
+    | ReportFetch
     | BeginStackDeploy
     | AdvanceStackDeploy
     | SetOwnership

@@ -125,6 +125,16 @@ from consensus.commands.pipeline import (
 from consensus.commands.preview import AdvancePreview, EndPreview, RecordPullRequest
 from consensus.commands.reboot import AdvanceReboot, BeginReboot, CancelReboot, DelayReboot, EndReboot
 from consensus.commands.response import ClaimRequest, StoreResponses
+from consensus.commands.restore import (
+    AdvanceRestore,
+    BeginFetch,
+    BeginRestore,
+    BeginSwap,
+    FinishSwap,
+    PlaceRestore,
+    ReleaseRestore,
+    ReportFetch,
+)
 from consensus.commands.second_factor import (
     BeginSecondFactor,
     ConfirmSecondFactor,
@@ -324,6 +334,8 @@ BACKUP_POLICY = 6
 """One policy backs up all stacks into a repository."""
 ROLLED_BACK_IMAGES = 6
 """From this level on, the cluster remembers the digests that an app was rolled back from."""
+RESTORES = 6
+"""The level from which whole stacks are restored."""
 STACK_DEPLOYS = 6
 """From this level on, each deploy of a stack is a row, which the leader finishes or rolls back."""
 STORED_RESPONSES = 6
@@ -469,6 +481,14 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportPoll: OBSERVED_SYNC,
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
+    AdvanceRestore: RESTORES,
+    BeginFetch: RESTORES,
+    BeginRestore: RESTORES,
+    BeginSwap: RESTORES,
+    FinishSwap: RESTORES,
+    PlaceRestore: RESTORES,
+    ReleaseRestore: RESTORES,
+    ReportFetch: RESTORES,
     BeginStackDeploy: STACK_DEPLOYS,
     AdvanceStackDeploy: STACK_DEPLOYS,
     SetOwnership: OWNERS,

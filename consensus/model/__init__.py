@@ -43,6 +43,7 @@ pipeline_stack.py    a stack as the target of a pipeline
 stack_deploy.py      the deploys of stacks
 stack_checkpoint.py  what the last deploy of a stack has replaced
 stack_contents.py    what a recovery point holds besides the data of volumes
+restore.py           the restores of stacks
 pipeline_run.py      runs of pipelines; pipeline_cache.py: what stays between them
 ssh.py               SSH addresses of repositories, and host keys
 preview.py           previews of pull requests

@@ -57,6 +57,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The objects of a namespace, by name.
 
     Attributes:
+        tenant: that of the namespace. Another tenant that gets its name later must not restore it.
         apps: with their domains, image digests, and versions of secrets and config files.
         volumes: without snapshots. `node_id` is where the data was.
         mount_options: by volume, those that contain a password.
@@ -67,11 +68,14 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         anonymous_volumes: by app and `slot_key`.
         databases: by app.
         stopped: by stopped app, the number of replicas that a start brings back.
+        finished: the apps outside of stacks that had run to their end.
+        paused: the jobs that starting the stack resumes.
         pages: by app and domain.
         omitted: what the namespace had besides, as text for a warning.
     """
 
     namespace: Name
+    tenant: str = ""
     apps: dict[Name, AppSpec] = {}
     jobs: dict[Name, JobSpec] = {}
     policies: dict[Name, NetworkPolicy] = {}
@@ -86,6 +90,8 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     anonymous_volumes: dict[Name, dict[str, SlotVolumes]] = {}
     databases: dict[Name, DataFacts] = {}
     stopped: dict[Name, int] = {}
+    finished: tuple[str, ...] = ()
+    paused: tuple[str, ...] = ()
     pages: dict[Name, dict[str, DomainPage]] = {}
     omitted: tuple[str, ...] = ()
 

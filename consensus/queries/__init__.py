@@ -43,6 +43,7 @@ second_factors.py   who has a second factor, and who must set one up
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one
 sealed.py           where the replicated state has values that the member key seals
 stop_order.py       the order in which apps that are stopped or deleted together end
+restores.py         the restores of a stack; restore_progress.py: what the restored services are doing
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
 recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses

@@ -12,6 +12,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.domain_health import Trouble
 from consensus.model.namespace import short
+from consensus.queries.restores import is_closed
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -32,7 +33,7 @@ def is_expected_to_answer(state: State, app: App, domain: str) -> bool:
     """Return whether the app has the domain, and nobody has stopped it or put the domain into maintenance."""
     is_stopped = app.name in state.stopped_apps or not (app.spec.replicas or app.spec.is_global)
     is_off = is_stopped or app.is_in_maintenance(domain) or state.is_suspended(app.spec.namespace)
-    return not is_off and app.name in state.apps_by_domain.get(domain, ())
+    return not (is_off or is_closed(state, app.spec)) and app.name in state.apps_by_domain.get(domain, ())
 
 
 def list_lasting_troubles(state: State, app: str) -> Iterator[tuple[str, Trouble]]:

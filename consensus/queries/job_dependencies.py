@@ -17,6 +17,7 @@ from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
 from consensus.model.wait import AwaitsApps, sentence
 from consensus.queries.endings import list_indirect_dependencies, measure_dependency
+from consensus.queries.restores import is_closed
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -33,6 +34,8 @@ def is_unreleased(job: Job) -> bool:
 
 def explain_hold(state: State, job: Job) -> str:
     """Return why no run of the job may start; "" if one may."""
+    if is_closed(state, job.spec):
+        return "waits for the restore of its stack"
     if not is_unreleased(job):
         return ""
     measured = (measure_dependency(state, each, awaits_updates=True) for each in _list_needed(state, job))

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.store.state import State
 
 S = TypeVar("S", bound=Struct)
-TABLES = ("backup_policies", "backup_schedules", "data_keys", "second_factors", "volumes")
+TABLES = ("backup_policies", "backup_schedules", "data_keys", "restores", "second_factors", "volumes")
 """The tables with such fields, besides the cluster's own row."""
 
 

@@ -12,6 +12,7 @@ from consensus.model.namespace import short
 from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
+from consensus.queries.restores import find_newest_restore
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.store import lookups
 from consensus.store.state import State
@@ -112,6 +113,8 @@ def explain_suspension(state: State) -> str:
 
 def explain_delay(state: State, stack: str) -> str:
     """Return what a backup must wait for, because the stack's code and data may not match meanwhile; else ""."""
+    if (restore := find_newest_restore(state, stack)) and (restore.lacks_data or not restore.status.is_final):
+        return f"restore {restore.number} has not completed"
     if (deploy := find_open_deploy(state, stack)) is not None:
         return f"deploy {deploy.number} is in progress"
     for key in list_keys(state, "databases", stack):

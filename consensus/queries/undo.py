@@ -15,6 +15,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes, list_kept_copies
 from consensus.queries.databases import list_volume_databases
+from consensus.queries.restores import find_newest_restore
 from consensus.store.state import State
 
 MOST_COPIES = 5
@@ -51,6 +52,9 @@ def compute_end_s(state: State, copy: KeptCopy) -> float:
 def may_expire(state: State, copy: KeptCopy) -> bool:
     """Return whether the copy may go: not while it could be all that is left of the volume, or a rollback needs it."""
     volume = state.volumes.get(copy.volume)
+    restore = find_newest_restore(state, copy.namespace)
+    if restore is not None and (restore.lacks_data or not restore.status.is_final):
+        return False
     if not copy.expires or volume is None:
         return copy.expires
     if any(

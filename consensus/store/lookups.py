@@ -269,6 +269,10 @@ GIT_STACKS: Lookup[str] = _declare(
     "pipelines", "stack", lambda _, row: () if row.spec.stack_config is None else (row.namespace,)
 )
 """The pipelines that deploy a stack, by its name."""
+RESTORES_BY_STACK: Lookup[str] = _declare("restores", "stack", lambda _, row: (row.stack,))
+RESTORES_BY_TRAIT: Lookup[str] = _declare(
+    "restores", "trait", lambda _, row: ("open",) if not row.status.is_final else ("undoable",) if row.previous else ()
+)
 DEPLOYS_BY_STACK: Lookup[str] = _declare("stack_deploys", "stack", lambda _, row: (row.stack,))
 OPEN_DEPLOYS: Lookup[str] = _declare(
     "stack_deploys", "open stack", lambda _, row: () if row.status.is_final else (row.stack,)

@@ -54,6 +54,7 @@ from consensus.model.preview import PREVIEW_LABEL, Preview
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.reboot import RebootRun
+from consensus.model.restore import Restore
 from consensus.model.run import Run
 from consensus.model.second_factor import SecondFactor
 from consensus.model.secret import DataKey, Secret, SecretAccess, SecretVersion
@@ -220,6 +221,7 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, StackBackup], Table(key="stack", kind="stack-backup", namespace=lambda _, row: row.stack, level=6)
     ] = Map()
     responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
+    restores: Annotated[Map[str, Restore], Table(key="id", level=6)] = Map()
     stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import structlog
 import trio
 from msgspec.structs import replace
 
+from api.deps import Deps
 from api.dispatch.call import Services
 from api.formats.compose import deploy_steps
 from api.http.errors import ApiError, InternalError, Timeout, Unavailable, translate
@@ -41,6 +43,20 @@ _STEPS = {
 }
 
 
+async def follow_decisions(deps: Deps, tables: Sequence[str], advance: Callable[[], Awaitable[Wait | None]]) -> None:
+    """Call `advance` until cancelled. After a Wait, call it when that is over or one of `tables` has changed."""
+    while True:
+        inputs, started_s = deps.replica.state.select(*tables), trio.current_time()
+        wait = await advance()
+        # Under constant changes, observing may use at most half of the time.
+        pause_s = BATCH_WINDOW_S if wait is None else max(BATCH_WINDOW_S, trio.current_time() - started_s)
+        earliest_s = trio.current_time() + min(pause_s, RETRY_S)
+        if wait is not None:
+            with trio.move_on_after(min(LONGEST_WAIT_S, max(0.0, wait.until_s - deps.now_s()))):
+                await deps.replica.wait_for_change(**inputs)
+        await trio.sleep_until(earliest_s)
+
+
 class DeployDriver:
     """`proposer` submits to this node's Raft only. Steps that change apps go through the API's `services`."""
 
@@ -65,16 +81,7 @@ class DeployDriver:
                 await self._fsm.wait_for_change(stack_deploys=rows)
 
     async def _drive(self, stack: str) -> None:
-        while True:
-            inputs, started_s = self._fsm.state.select(*_INPUTS), trio.current_time()
-            wait = await self.advance(stack)
-            # Under constant changes, observing may use at most half of the time.
-            pause_s = BATCH_WINDOW_S if wait is None else max(BATCH_WINDOW_S, trio.current_time() - started_s)
-            earliest_s = trio.current_time() + min(pause_s, RETRY_S)
-            if wait is not None:
-                with trio.move_on_after(min(LONGEST_WAIT_S, max(0.0, wait.until_s - self._deps.now_s()))):
-                    await self._fsm.wait_for_change(**inputs)
-            await trio.sleep_until(earliest_s)
+        await follow_decisions(self._deps, _INPUTS, partial(self.advance, stack))
 
     async def advance(self, stack: str) -> Wait | None:
         """Try the next step of the stack's open deploy. Returns a Wait if none is due."""

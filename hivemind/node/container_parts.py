@@ -25,6 +25,8 @@ from runtime.agent_config import AgentConfig
 from runtime.backups.capture.node import NodeCaptures
 from runtime.backups.capture.session import CaptureDeps
 from runtime.backups.opening import Repositories
+from runtime.backups.restore.fetch import Fetcher
+from runtime.backups.restore.node import NodeRestores
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.databases.helpers import Helpers
@@ -228,6 +230,8 @@ class ContainerParts:
             config.data_dir,
             caught_up,
         )
+        fetcher = Fetcher(self.agent.volumes, volume_data, dump_commands, self.repositories)
+        self._restores = NodeRestores(node_id, fsm, core.proposer, fetcher, self.backup_slots, caught_up)
         self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
@@ -248,6 +252,7 @@ class ContainerParts:
             Part("databases", self.databases.run),
             Part("copy-watch", self.copy_watch.run),
             Part("dump-restores", self.dump_restores.run),
+            Part("restore-data", self._restores.run),
             Part("usage-history", self.usage.run),
             Part("kept-logs", self.kept_logs.run),
             *([] if self.volume_watch is None else [Part("volume-watch", self.volume_watch.run)]),

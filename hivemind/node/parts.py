@@ -17,6 +17,7 @@ from consensus import clock
 from consensus.model.setting import section_of
 from consensus.model.tls_settings import TlsSettings
 from hivemind.api_server.deploy_driver import DeployDriver
+from hivemind.api_server.restore_driver import RestoreDriver
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.driver import BackupDriver
@@ -54,7 +55,7 @@ from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
-from runtime.backups.images import store_images
+from runtime.backups.images import load_images, store_images
 from runtime.gateway.client import ContainerGateway
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from runtime.supervision.supervisor import Part
@@ -183,6 +184,15 @@ class Parts:
             self.pipelines.stacks.api_connections,
             AddressChanges(core.fsm),
         )
+        self._restore_driver = RestoreDriver(
+            core.node_id,
+            self.api.services,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            lambda access, versions: load_images(
+                self.containers.repositories.open(access), self.images.content, versions
+            ),
+        )
         self._deploy_driver = DeployDriver(
             self.api.services, core.leader_proposer, LeaderRaft(core.raft), LastLines(self.containers.gateway)
         )
@@ -208,6 +218,7 @@ class Parts:
             *self.network.list_parts(),
             Part("orchestrator", self.orchestrator.run),
             Part("stack-deploys", self._deploy_driver.run),
+            Part("restores", self._restore_driver.run),
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("image-updates", self._image_watcher.run, outbound=True),
             Part("stack-backups", self._backup_driver.run, outbound=True),

@@ -21,6 +21,7 @@ new_versions.py     deploys apps again when their secrets or configs change
 image_updates.py    looks up the tags of apps, and reports or rolls out new images
 followers.py        restarts apps after others
 rollout.py          the next step of each deployment
+restores.py         the next step of each restore, driven from api_server; restore_placement.py: nodes for its volumes
 stack_deploys.py    the next step of each stack deploy; it has a loop of its own, in api_server
 hooks.py            the hooks of a deployment
 failed_replicas.py  the last log lines of the replicas that made a deployment fail, and of failing runs

@@ -72,6 +72,20 @@ def dry_run(
     return DryRun([by_task[task.id] for task in after.list_app_tasks(name) if task.id in by_task], preempted)
 
 
+def place_replicas(draft: Draft, spec: AppSpec) -> list[str]:
+    """Deploy a spec to the draft, and return the node of each replica: "" where none fits, none if it is refused."""
+    _make_way(draft, spec)
+    if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
+        return []
+    state = draft.state
+    tasks = [
+        replace(each, demand=each.demand.hopeful()) for task, each in pending_tasks(state) if task.app == outcome.name
+    ]
+    explained = explain_all(take_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
+    apply_command(draft, PlaceTasks([one.placement for one in explained]))
+    return [draft.state.tasks[task_id].node_id or "" for task_id in outcome.task_ids]
+
+
 def _make_way(draft: Draft, spec: AppSpec) -> None:
     """Takes away the app that has the name of `spec`, with all that it occupies. Its volumes keep their places."""
     name = find_or_make_key(map_namespaces(draft.state, *WORKLOADS), spec.namespace, spec.name)

@@ -22,6 +22,7 @@ from consensus.log.features import FIELDS_SINCE
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.queries.restores import is_task_held
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import find_stopping_volume
 from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
@@ -42,7 +43,7 @@ def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
-    rules = state.settings, state.network_policies, state.tenants
+    rules = state.restores, state.settings, state.network_policies, state.tenants
     return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, *data, *rules, *anonymous)
 
 
@@ -53,6 +54,7 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
     """
     cache = ReservedCache() if cache is None else cache
     pending, commands = pending_tasks(state), list[PlaceTasks | RemoveTasks]()
+    pending = [(task, wish) for task, wish in pending if not is_task_held(state, task)]
     awaited_apps = dependencies.waiting(state)
     if awaited_apps:
         held = [_waiting(task, wait) for task, _ in pending if (wait := awaited_apps.get((task.app, task.revision)))]

@@ -15,6 +15,7 @@ from consensus.apply.slots import free_slots, surplus, wanted_by_slot
 from consensus.model.app import App
 from consensus.model.deployment import Share, shares
 from consensus.model.task import Task, TaskState
+from consensus.queries.restores import is_held
 from consensus.store.anonymous_volumes import list_slots_with_data
 from consensus.store.state import State
 
@@ -47,10 +48,10 @@ class ReplicaSet(Struct, frozen=True, kw_only=True):
 def sets_of(state: State, app: App) -> list[ReplicaSet]:
     """The app's own set, and the standby set of a blue-green deployment.
 
-    The apps of a suspended tenant have no replicas.
+    The apps of a suspended tenant, and those that a restore holds, have no replicas.
     """
     tasks: Sequence[Task] = state.list_app_tasks(app.name)
-    if state.is_suspended(app.spec.namespace):
+    if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
         return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=[task for task in tasks if task.wanted])]
     if app.name not in state.changing_apps:
         return [_make(state, app, [Share(app.revision, app.spec.replicas)], wanted_by_slot(tasks))]

@@ -32,6 +32,7 @@ from consensus.queries.progress import (
     measure_progress,
     tolerates,
 )
+from consensus.queries.restores import is_held
 from consensus.store.state import State
 from hivemind.orchestrator.hooks import Advance, after_hook, forgotten
 from hivemind.orchestrator.scheduler.impossible import why_impossible
@@ -62,7 +63,8 @@ def judge(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[Comma
     `watch_s` is how long new replicas must keep running before their deployment is complete.
     """
     apps = [state.apps[name] for name in sorted(state.changing_apps)]
-    decisions = [_decide_app(state, app, wall_s, watch_s) for app in apps if not state.is_suspended(app.spec.namespace)]
+    active = (app for app in apps if not (state.is_suspended(app.spec.namespace) or is_held(state, app.spec)))
+    decisions = [_decide_app(state, app, wall_s, watch_s) for app in active]
     commands = [*(decision for decision in decisions if not isinstance(decision, Wait)), *forgotten(state)]
     due_at_s = min((each.until_s if isinstance(each, Wait) else wall_s for each in decisions), default=INF)
     return commands, due_at_s

@@ -17,6 +17,7 @@ from consensus.model.deployment import DeploymentStatus, FailedReplica
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.queries.deploy_progress import ServiceProgress, observe_services
 from consensus.queries.endings import is_stopped
+from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys
 from consensus.store.state import State
 
@@ -43,7 +44,7 @@ Decision = Step | AdvanceStackDeploy | Wait
 
 def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
     """Return the next step of an open deploy. `watch_s`: how long new replicas must keep running."""
-    if state.is_suspended(row.stack):
+    if state.is_suspended(row.stack) or explain_restoring(state, row.stack):
         return Wait()
     if row.status is StackDeployStatus.QUEUED:
         return _when_unblocked(state, row, Step.START)
@@ -124,7 +125,7 @@ def _explain_interference(state: State, row: StackDeploy) -> str:
 
 
 def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None) -> Decision:
-    failures = _record(state, failed)
+    failures = record_failures(state, failed)
     reason, checkpoint = _describe(failures), find_checkpoint(state, row)
     if checkpoint is None or row.mode != "atomic" or checkpoint.before.has_broken([each.name for each in failed]):
         return abandon(state, row, reason, failures)
@@ -138,7 +139,7 @@ def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServicePro
 
 
 def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgress]) -> AdvanceStackDeploy:
-    failures = _record(state, failed)
+    failures = record_failures(state, failed)
     apps = (find_row(state, "apps", row.stack, each.name) for each in failed)
     is_down = any(not any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
     outcome = (
@@ -156,7 +157,7 @@ def _advise_repair(state: State, row: StackDeploy) -> str:
     )
 
 
-def _record(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
+def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
     """Return the first failures. The driver adds the log lines of replicas that have none yet."""
     failures = []
     for each in failed[:MOST_FAILURES]:

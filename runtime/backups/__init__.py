@@ -4,4 +4,5 @@ images.py     copies the cluster's own images to and from a repository
 repository/   the encrypted repository of recovery points
 opening.py   opens repositories with the cluster's keys
 capture/     captures this node's volumes for a recovery point
+restore/     restores volumes to this node
 """

@@ -61,7 +61,7 @@ _APPS_AT_ONCE = 50
 _DONE = ("New server registered", "IP changed", "port changed", "no need to change")
 """How HAProxy answers commands that it has followed, if it says anything."""
 _MAX_MESSAGE = 1000
-_TARGET_INPUTS = ("apps", "specs", "tasks", "services", "deployments", "nodes", "cluster")
+_TARGET_INPUTS = ("apps", "specs", "tasks", "services", "deployments", "nodes", "cluster", "restores")
 _CONFIG_INPUTS = ("network_policies", "certificates", "settings", "tenants", "addresses")
 _LOGIN_INPUTS = ("users", "groups", "revoked_tokens", "second_factors", "cluster")
 

@@ -15,6 +15,7 @@ from consensus.model.domain_page import DomainPage
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.service import Service, Strategy
+from consensus.queries.restores import is_closed
 from consensus.store.state import State
 from runtime.network.route_table import has_other_holders, list_deployed_apps
 from runtime.network.routes import Backend, backend_of
@@ -113,7 +114,7 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
             backend = None if port is None else backend_of(task, port)
             if backend is not None:
                 replicas.append(Replica(backend, weight))
-        auth = route.forward_auth
+        auth, page = route.forward_auth, app.pages.get(route.domain, _DEFAULT_PAGE)
         targets.append(
             RouteTarget(
                 app=app.name,
@@ -122,7 +123,7 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
                 strategy=_strategy(service),
                 replicas=tuple(replicas),
                 verifier=None if auth is None else find_verifier(state, route, auth.server, tasks),
-                page=app.pages.get(route.domain, _DEFAULT_PAGE),
+                page=DomainPage(html=page.html, maintenance=True) if is_closed(state, app.spec) else page,
             )
         )
     return tuple(targets)

@@ -224,6 +224,32 @@ class VolumeData:
             else:
                 await self._remove_unfilled(name, new)
 
+    @asynccontextmanager
+    async def staging(self, name: str, engine_name: str, origin: str) -> AsyncIterator[tuple[VolumeState, bool]]:
+        """Yield the new copy `engine_name` of a restore, and whether it is a snapshot of the volume `origin`.
+
+        Otherwise it is empty. It is durable after the block, or removed if that fails.
+        """
+        source = await self.locate(origin) if origin and is_pooled(engine_name) else None
+        is_snapshot = source is not None and await _fits_snapshot(origin, source)
+        async with self._filling(name, engine_name):
+            with self._engine_errors():
+                if source is not None and is_snapshot:
+                    created = await self._provider.create_from(name, engine_name, Path(source.path), like=name)
+                else:
+                    created = await self._provider.create_copy(name, engine_name, like=name)
+            directory = self._directory(name, created)
+            yield created, is_snapshot
+            with disk_errors(name):
+                await trio.to_thread.run_sync(btrfs.sync, directory)
+
+    async def copy_files(self, source: str, copy: VolumeState) -> None:
+        """Give an empty copy from `staging` the files of a volume."""
+        with self._reading(source), disk_errors(source):
+            found = await self.locate(source)
+            await trio.to_thread.run_sync(copy_contents, Path(found.path), Path(copy.path))
+            await trio.to_thread.run_sync(write_base, Path(copy.path), await self.read_sync_base(source))
+
     async def unpack(self, name: str, copy: VolumeState, pieces: AsyncIterator[bytes]) -> None:
         """Give an empty copy from `drafting` the contents of an archive."""
         with disk_errors(name):

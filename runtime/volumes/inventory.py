@@ -11,6 +11,7 @@ from consensus.model.copy_record import CopyName, DiscardedCopy, FoundCopy, Kept
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_member
+from consensus.queries.restores import list_open_restores
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime import labels
@@ -52,7 +53,7 @@ def compare(
         inherited: the names of the volumes that the engine had when the daemon started.
     """
     findings = Findings()
-    used = set()
+    used = {each.engine_name for row in list_open_restores(state) for each in row.staged_volumes}
     for live in state.live_copies.values():
         name, exists = CopyName(live.volume, live.engine_name), live.engine_name in volumes
         if live.node_id == node_id:

@@ -45,7 +45,7 @@ class Deployed(Struct, frozen=True):
     deploy: int | None = None
 
 
-def _list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
+def list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
     """Return the operations in their order, each with its title."""
     steps = [
         *((each, each.release) for each in planned),
@@ -58,7 +58,7 @@ def _list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
 async def rehearse_plan(
     call: Call, planned: Sequence[Planned], more: Mapping[str, Operation] = {}, *, applied: bool = True
 ) -> None:
-    if steps := [*_list_steps(planned), *more.items()]:
+    if steps := [*list_steps(planned), *more.items()]:
         await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
 
 
@@ -66,7 +66,7 @@ async def execute(
     call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
 ) -> Deployed:
     """Commit the changes and `records` together. The result has the warnings about volumes. Raises ApiError."""
-    steps = [*_list_steps(planned), *more.items()]
+    steps = [*list_steps(planned), *more.items()]
     operations, titles = (
         [operation for _, operation in steps],
         [*(title for title, _ in steps), *(["deploy"] * len(records))],

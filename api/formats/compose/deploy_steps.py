@@ -148,8 +148,12 @@ def _advance(
 
 
 def _make_call(services: Services, row: StackDeploy, identity: Identity) -> Call:
-    """Return the request in whose name the step is admitted and audited."""
-    match = services.table.find("PUT", f"/stacks/{row.stack}")
+    return make_stack_call(services, row.stack, f"deploys/{row.number}", identity)
+
+
+def make_stack_call(services: Services, stack: str, subject: str, identity: Identity) -> Call:
+    """Return the request in whose name a step is admitted and audited. `subject` is a path below the stack's."""
+    match = services.table.find("PUT", f"/stacks/{stack}")
     assert match is not None
 
     async def read_body() -> bytes:
@@ -159,7 +163,7 @@ def _make_call(services: Services, row: StackDeploy, identity: Identity) -> Call
         services=services,
         route=match[0],
         path=match[1],
-        target=f"/stacks/{row.stack}/deploys/{row.number}",
+        target=f"/stacks/{stack}/{subject}",
         address="",
         query=Query([]),
         headers={},

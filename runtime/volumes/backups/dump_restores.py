@@ -12,7 +12,7 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import EndDumpLoad
-from consensus.model.backup import BackupSpec
+from consensus.model.backup import BackupSpec, Dump
 from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.dumps import list_replicas
@@ -178,7 +178,9 @@ class DumpRestores:
     ) -> LoadedDump:
         schedule, name, volume = request.schedule, request.backup, request.volume
         async with self._backups.read(schedule, name) as pieces:
-            size_bytes, variables = await trio.to_thread.run_sync(_survey, spec, cast(IO[bytes], ThreadReader(pieces)))
+            size_bytes, variables = await trio.to_thread.run_sync(
+                survey_dump, spec.dump, cast(IO[bytes], ThreadReader(pieces))
+            )
         task = await self._commands.find_replica(volume, request.app)
         preset = self._commands.check(spec, task).preset or ""
         if preset:
@@ -191,7 +193,7 @@ class DumpRestores:
             await self._provider.renew(volume, found, load if can_undo(self._fsm.state) else None)
             progress.load, progress.engine_name = load, found.name
             async with aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
-                await self._commands.load(spec, task, output, size_bytes, stderr)
+                await self._commands.load(self._commands.check(spec, task), task, output, size_bytes, stderr)
         # A restore that has succeeded must not be undone because its time is over.
         with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
             await self._end(volume, found.name, is_whole=True)
@@ -256,8 +258,8 @@ class DumpRestores:
         return f"The volume may have only a part of the dump: the data from before is kept copy {progress.load.undo_id}"
 
 
-def _survey(spec: BackupSpec, read: IO[bytes]) -> tuple[int, dict[str, str]]:
+def survey_dump(dump: Dump | None, read: IO[bytes]) -> tuple[int, dict[str, str]]:
     """Check a stored dump, and return its size without compression, and the variables for its preset's `prepare`."""
-    if spec.dump is not None and spec.dump.preset == "mysql":
+    if dump is not None and dump.preset == "mysql":
         return survey_mysql(unpack_dump(read))
     return check_dump(read), {}

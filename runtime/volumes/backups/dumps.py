@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 import trio
@@ -123,9 +123,9 @@ class DumpCommands:
                 yield _Output(command, mark.encode(), compression, stderr)
 
     async def load(
-        self, spec: BackupSpec, task: Task, output: AsyncIterator[bytes], size_bytes: int, stderr: StderrTail
+        self, dump: Dump, task: Task, output: AsyncIterator[bytes], size_bytes: int, stderr: StderrTail
     ) -> None:
-        """Run the schedule's restore command in `task`, with a dump's `output` of `size_bytes` as its input.
+        """Run an approved restore command in `task`, with a dump's `output` of `size_bytes` as its input.
 
         If `output` raises, the command is killed before it sees the end of its input, and the error is passed on.
         """
@@ -149,7 +149,8 @@ class DumpCommands:
                 failure = error
                 scope.cancel()
 
-        async with self._run(spec, task, lambda dump: build_restore_command(dump, size_bytes)) as command:
+        env = build_environment(dump.preset, self._state().resolve_spec(task))
+        async with self._start(task, build_restore_command(dump, size_bytes), env) as command:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(feed, command, nursery.cancel_scope)
                 try:
@@ -185,12 +186,6 @@ class DumpCommands:
         if reason := explain_unapproved(self._state(), spec, task):
             raise DumpFailed(reason)
         return spec.dump
-
-    def _run(
-        self, spec: BackupSpec, task: Task, build: Callable[[Dump], Sequence[str]]
-    ) -> AbstractAsyncContextManager[ExecStream]:
-        dump = self.check(spec, task)
-        return self._start(task, build(dump), build_environment(dump.preset, self._state().resolve_spec(task)))
 
     @asynccontextmanager
     async def _start(self, task: Task, words: Sequence[str], env: Mapping[str, str]) -> AsyncIterator[ExecStream]:

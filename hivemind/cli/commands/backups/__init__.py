@@ -4,6 +4,7 @@ backup.py   the group ``hivemind backup``
 policy.py   ``init``, ``set``, ``passphrase`` and ``disable``
 points.py   ``run``, ``ls`` and ``rm``
 status.py   ``status``
+restore.py  ``restore``, ``undo`` and ``restores``
 export.py   ``hivemind backup export``
 options.py  the flags for a location, its passphrase and a recovery point
 """

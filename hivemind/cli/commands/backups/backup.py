@@ -6,6 +6,7 @@ import click
 
 from hivemind.cli.commands.backups import points, policy, status
 from hivemind.cli.commands.backups.export import export
+from hivemind.cli.commands.backups.restore import list_restores, restore, undo
 
 
 @click.group()
@@ -22,3 +23,6 @@ backup.add_command(points.list_points)
 backup.add_command(points.remove_points)
 backup.add_command(status.status)
 backup.add_command(export)
+backup.add_command(restore)
+backup.add_command(undo)
+backup.add_command(list_restores)

@@ -1,0 +1,160 @@
+"""Reads a recovery point, checks that its restore would be admitted, and records it. All functions raise ApiError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.admission.data_placement import require_place
+from api.dispatch.batch import run_atomically
+from api.dispatch.call import Call
+from api.dispatch.repositories import use_repository
+from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
+from api.resources.names import get_read_need
+from api.restores.swap import SwapPlan, rehearse_swap
+from consensus.commands import AnyCommand, BeginRestore
+from consensus.log.features import RESTORES
+from consensus.model.ownership import Person
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess
+from consensus.model.restore import Restore, RestoreKind, RestoreSource, VolumeRestore
+from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
+from consensus.model.stack_deploy import DeployAuthor
+from consensus.outcomes import refuse_level
+from consensus.queries.restore_progress import SYSTEM
+from consensus.queries.restores import find_newest_restore, find_volume, has_data, list_point_volumes
+from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.store.state import State
+
+_REPLACE_DATA = Need(Access.OPERATE, "volumes:update")
+_READ_BACKUPS = Need(Access.VIEW, "backups:read")
+
+
+class FoundPoint(Struct, frozen=True):
+    """A recovery point as the arguments of `submit_restore`. `warnings`: the data that it lacks."""
+
+    point: RecoveryPoint
+    contents: StackContents
+    source: RestoreSource
+    volumes: tuple[VolumeRestore, ...]
+    warnings: tuple[str, ...]
+
+
+def authorise_restore(call: Call, stack: str) -> None:
+    """A restore replaces the data of a stack, and gives its containers secrets that may have been deleted since."""
+    for need in (SEE_ENV, _REPLACE_DATA, get_read_need("secrets")):
+        call.identity.authorise_in(need, stack)
+    if call.state.feature_level < RESTORES:
+        raise translate_refusal(refuse_level(call.state.feature_level, RESTORES))
+
+
+async def read_point(call: Call, stack: str, wanted: str | None, access: RepositoryAccess | None = None) -> FoundPoint:
+    """Return the point that `wanted` selects, from the backup policy's repository or that of `access`."""
+    authorise_restore(call, stack)
+    call.identity.authorise_in(_READ_BACKUPS, stack)
+    try:
+        with use_repository(call, access) as repository:
+            point = await repository.find_point(stack, wanted)
+            await repository.check_point(point)
+            contents = await trio.to_thread.run_sync(decode_contents, await repository.read_contents(point))
+    except NoSuchPoint as error:
+        raise NotFound(str(error)) from error
+    except msgspec.DecodeError as error:
+        raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
+    _require_within(contents, stack)
+    if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not call.identity.reach(SEE_ENV).everywhere:
+        raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
+    local = {name for name, volume in contents.volumes.items() if volume.type == "local"}
+    volumes = list_point_volumes(point)
+    if len(local.intersection(each.name for each in volumes)) < len(volumes):
+        raise Conflict("the recovery point is invalid: its data does not match its volumes")
+    source = RestoreSource(stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access)
+    return FoundPoint(point, contents, source, volumes, tuple(_list_gaps(point)))
+
+
+def _list_gaps(point: RecoveryPoint) -> Iterator[str]:
+    yield from (f"not in the recovery point: {what} ({why})" for what, why in point.uncovered.items())
+    yield from (f"volume {each.name}: {each.warning}" for each in point.volumes if each.warning)
+
+
+def _require_within(contents: StackContents, stack: str) -> None:
+    """A repository is untrusted input, and must not choose the objects that an admin's restore changes."""
+    for rows in (contents.apps, contents.jobs, contents.policies, contents.volumes, contents.services):
+        for name, row in rows.items():
+            if (row.name, row.namespace) != (name, stack):
+                raise Conflict(f"the recovery point is invalid: {name!r} is not an object of namespace {stack!r}")
+    if contents.namespace != stack:
+        raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")
+
+
+def add_latest_commits(state: State, found: FoundPoint) -> tuple[VolumeRestore, ...]:
+    """Return the volumes so that databases whose data is lost get all archived commits.
+
+    For data that still exists, those commits would repeat the damage that the restore is meant to undo.
+    """
+    databases = (each.volume for each in found.contents.databases.values())
+    lost = {name for name in databases if not has_data(state, find_volume(state, found.source.stack, name))}
+    return tuple(replace(each, replays_wal=each.name in lost and each.source == "archive") for each in found.volumes)
+
+
+def name_author(call: Call) -> DeployAuthor | None:
+    person = Person(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
+    author = DeployAuthor(person=person, username=call.identity.username, rights=call.author.rights)
+    return None if person == SYSTEM.person else author
+
+
+def make_restore(
+    call: Call,
+    *,
+    kind: RestoreKind,
+    source: RestoreSource,
+    contents: StackContents,
+    volumes: Sequence[VolumeRestore],
+    warnings: Sequence[str] = (),
+) -> Restore:
+    _require_within(contents, contents.namespace)
+    return Restore(
+        stack=contents.namespace,
+        kind=kind,
+        author=name_author(call),
+        source=source,
+        volumes=tuple(volumes),
+        contents=seal_contents(contents, call.deps.seal),
+        warnings=tuple(warnings),
+    )
+
+
+async def begin_restore(
+    call: Call, row: Restore, records: Sequence[AnyCommand] = (), *, dry_run: bool = False
+) -> tuple[Restore, SwapPlan]:
+    """Admit the whole restore, and commit its row after `records`. Returns the row, and what its swap would change."""
+    authorise_restore(call, row.stack)
+    for each in row.volumes:
+        origin = call.state.volumes.get(each.origin) if each.source == "snapshot" else None
+        if node_id := each.node_id or (origin and origin.node_id):
+            require_place(call.state, row.stack, node_id)
+    newest = find_newest_restore(call.state, row.stack)
+    row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
+    plan = await rehearse_swap(call, row, [*records, BeginRestore(row)])
+    row = replace(row, warnings=(*row.warnings, *plan.warnings))
+    if not dry_run:
+        await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])
+    return row, plan
+
+
+async def submit_restore(
+    call: Call,
+    *,
+    kind: RestoreKind,
+    source: RestoreSource,
+    contents: StackContents,
+    volumes: Sequence[VolumeRestore],
+    warnings: Sequence[str] = (),
+    records: Sequence[AnyCommand] = (),
+) -> Restore:
+    """Begin a restore into the namespace of `contents`."""
+    row = make_restore(call, kind=kind, source=source, contents=contents, volumes=volumes, warnings=warnings)
+    return (await begin_restore(call, row, records))[0]

@@ -1,0 +1,231 @@
+"""Turns saved contents into the operations of ordinary routes, so that a restore passes admission like a deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+from nacl.exceptions import CryptoError
+
+from api.deps import CertificateRefused
+from api.dispatch.batch import Operation, rehearse, run_atomically
+from api.dispatch.call import Call
+from api.formats.apply.changes import Planned, plan_changes
+from api.formats.apply.execution import list_steps
+from api.formats.apply.wanted import Wanted
+from api.http.errors import Conflict, translate_refusal
+from api.restores.contents import collect_contents
+from api.restores.objects import list_omitted, list_services, map_rows
+from api.restores.values import ValuePlan
+from consensus.apply import apply_command
+from consensus.apply.draft import Draft
+from consensus.commands import AnyCommand, BeginSwap, DeleteApp, DeleteJob, FinishSwap
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.job import JobSpec
+from consensus.model.network_policy import NetworkPolicy
+from consensus.model.restore import Restore
+from consensus.model.service import Service, ServiceChange
+from consensus.model.stack_contents import StackContents, seal_contents, unseal_contents
+from consensus.outcomes import Refusal
+from consensus.queries.restores import is_finished, list_removed
+from consensus.queries.stack_deploys import find_row
+from consensus.rights.access import Access, Need
+from consensus.store.state import State
+
+_CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
+_VOLUME_FIELDS = ("type", "size", "labels", "path", "server", "filesystem", "mount_options", "without_quota")
+
+
+class SwapPlan(Struct, frozen=True):
+    changes: list[Planned]
+    warnings: list[str]
+
+
+async def rehearse_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = ()) -> SwapPlan:
+    """Raise the ApiError that the swap would, and change nothing. `begin`: the commands that store a new row."""
+    first: list[AnyCommand] = [*begin, BeginSwap(row.id, row.version)]
+    plan = await _plan(call, row, first)
+    steps = list_steps(plan.changes)
+    await rehearse(call, [each for _, each in steps], [title for title, _ in steps], applied=True, first=first)
+    return plan
+
+
+async def commit_swap(call: Call, row: Restore) -> None:
+    """Replace the objects and the data of a stopped stack in one log entry. Raises ApiError."""
+    first, previous = [BeginSwap(row.id, row.version)], None
+    if row.kind in ("restore", "rollback", "undo") and not row.lacks_data:
+        collect = partial(collect_contents, call.deps, call.state, row.stack, is_strict=False)
+        present = await trio.to_thread.run_sync(collect)
+        apps = {name: spec for name, spec in present.apps.items() if name not in row.spared}
+        jobs = {name: spec for name, spec in present.jobs.items() if name not in row.spared}
+        previous = seal_contents(replace(present, apps=apps, jobs=jobs), call.deps.seal)
+    plan = await _plan(call, row, first)
+    steps, last = list_steps(plan.changes), [FinishSwap(row.id, previous, tuple(plan.warnings))]
+    titles = [*(title for title, _ in steps), "data"]
+    await run_atomically(call, [each for _, each in steps], titles=titles, first=first, last=last)
+
+
+async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPlan:
+    if row.contents is None:
+        return SwapPlan([], [])
+    call.is_recovery = True
+    try:
+        contents = unseal_contents(row.contents, call.deps.unseal)
+    except CryptoError as error:
+        raise Conflict("the secrets of the restore were encrypted with a key that this node lacks") from error
+    certificates, warnings = {}, []
+    for name, pem in contents.certificates.items():
+        # A certificate that exists may have been renewed since.
+        if find_row(call.state, "certificates", row.stack, name) is None:
+            try:
+                await call.deps.certificates.read(pem.chain, pem.key)
+                certificates[name] = pem
+            except CertificateRefused as error:
+                warnings.append(f"certificate {name} is not restored: {error}")
+    planner = _Planner(call, row, replace(contents, certificates=certificates), warnings)
+    return await trio.to_thread.run_sync(planner.plan, first)
+
+
+class _Planner:
+    def __init__(self, call: Call, row: Restore, contents: StackContents, warnings: list[str]) -> None:
+        self._call, self._row, self._contents, self._warnings = call, row, contents, warnings
+        self._stack = row.stack
+        self._draft = Draft(call.state, index=0, time_s=call.now_s, command_id=CommandId("restore", 1))
+
+    @property
+    def _state(self) -> State:
+        return self._draft.state
+
+    def _preview(self, command: AnyCommand) -> None:
+        if isinstance(outcome := apply_command(self._draft, command), Refusal):
+            raise translate_refusal(outcome)
+
+    def _find(self, table: str, name: str) -> Any:
+        return find_row(self._state, table, self._stack, name)
+
+    def _request(self, method: str, path: str, body: object = None) -> Operation:
+        return Operation(method, f"{path}?namespace={self._stack}", msgspec.to_builtins(body))
+
+    def plan(self, first: Sequence[AnyCommand]) -> SwapPlan:
+        for command in first:
+            self._preview(command)
+        deletions = list(self._plan_deletions())
+        values = ValuePlan(self._call.deps, self._state, self._contents, self._call.author.rights)
+        wanted = Wanted(
+            apps={spec.name: values.renumber(spec) for spec in self._list_apps()},
+            jobs={spec.name: values.renumber(spec) for spec in self._list_jobs()},
+            policies=self._choose_policies(),
+            certificates=self._contents.certificates,
+            volumes={},
+            secrets={},
+            configs={},
+            unsized=frozenset(),
+            notes=(),
+            pins=True,
+        )
+        changes = [*deletions, *self._plan_volumes(), *values.changes, *self._plan_own_services()]
+        for each in plan_changes(self._state, self._stack, wanted):
+            if (each.kind, each.verb) == ("app", "none") and values.renews(wanted.apps[each.name]):
+                update = self._request("PUT", f"/apps/{each.name}", wanted.apps[each.name])
+                changes.append(Planned("app", each.name, "update", update))
+            elif each.verb not in ("none", "run"):
+                changes.append(each.complete_body(lambda spec: spec))
+        changes += self._plan_service_settings()
+        if lacking := sorted(set(self._contents.omitted) - set(list_omitted(self._state, self._stack))):
+            self._warnings.append(f"not part of a stack's backup, so not restored: {', '.join(lacking)}")
+        return SwapPlan(changes, [*self._warnings, *values.warnings])
+
+    def _plan_deletions(self) -> Iterator[Planned]:
+        """Also delete what cannot be updated: an app that was a job or had another mode, and the reverse."""
+        removed, wanted = list_removed(self._state, self._row), self._contents
+        for name, app in map_rows(self._state, "apps", self._stack).items():
+            if name in removed or name in wanted.jobs or wanted.apps.get(name, app.spec).mode != app.spec.mode:
+                self._preview(DeleteApp(app.name))
+                yield Planned("app", name, "delete", self._request("DELETE", f"/apps/{name}"))
+        for name, job in map_rows(self._state, "jobs", self._stack).items():
+            if name in removed or name in wanted.apps:
+                self._preview(DeleteJob(job.name))
+                yield Planned("job", name, "delete", self._request("DELETE", f"/jobs/{name}"))
+        for name, policy in map_rows(self._state, "network_policies", self._stack).items():
+            if STACK_LABEL in policy.labels and name not in wanted.policies and self._may_change_policies:
+                yield Planned(
+                    "network-policy", name, "delete", Operation("DELETE", f"/security/network-policies/{name}")
+                )
+
+    @property
+    def _may_change_policies(self) -> bool:
+        return self._call.identity.reach(_CHANGE_POLICIES).holds(None)
+
+    def _choose_policies(self) -> dict[str, NetworkPolicy]:
+        """The names of policies are unique in the cluster, so one of another namespace may have the name."""
+        chosen = {}
+        for name, policy in self._contents.policies.items():
+            present = self._state.network_policies.get(name)
+            if present is not None and present.namespace != self._stack:
+                self._warnings.append(f"network policy {name} is not restored: another namespace has that name")
+            elif self._may_change_policies:
+                chosen[name] = policy
+            elif present != policy:
+                self._warnings.append(
+                    f"network policy {name} is not restored: that needs {_CHANGE_POLICIES.permission}"
+                )
+        return chosen
+
+    def _list_apps(self) -> Iterator[AppSpec]:
+        for name, spec in self._contents.apps.items():
+            app = self._find("apps", name)
+            if app is not None and is_finished(self._state, app.spec):
+                continue
+            if spec.is_global:
+                yield replace(spec, replicas=1)
+            else:
+                yield replace(spec, replicas=0) if name in self._contents.finished else spec
+
+    def _list_jobs(self) -> Iterator[JobSpec]:
+        """A job without a schedule, such as a migration, must not run again: the restored data has its result."""
+        for name, spec in self._contents.jobs.items():
+            job = self._find("jobs", name)
+            would_run = not (spec.schedule or spec.suspended) and (job is None or job.next_number == 1)
+            if would_run:
+                self._warnings.append(f"job {name} is suspended, so that it does not run a second time")
+            yield replace(spec, suspended=True) if would_run else spec
+
+    def _plan_volumes(self) -> Iterator[Planned]:
+        """Volumes that exist keep their settings."""
+        for name, volume in self._contents.volumes.items():
+            if self._find("volumes", name) is not None:
+                continue
+            body = {"name": name, **{field: getattr(volume, field) for field in _VOLUME_FIELDS}}
+            body["mount_options"] = self._contents.mount_options.get(name, volume.mount_options)
+            if volume.type == "hostpath" and volume.node_id in self._state.nodes:
+                body["node"] = volume.node_id
+            if (policy := self._contents.volume_policies.get(name)) is not None:
+                body |= {"copies": policy.copies, "pooled": policy.pooled, "failover": policy.failover}
+                body["max_loss"] = policy.max_loss_s
+            yield Planned("volume", name, "create", self._request("POST", "/volumes/create", body))
+
+    def _plan_own_services(self) -> Iterator[Planned]:
+        for name, service in self._contents.services.items():
+            if service.own and self._find("services", name) is None:
+                yield Planned("service", name, "create", self._request("POST", "/services", {"name": name}))
+
+    def _plan_service_settings(self) -> Iterator[Planned]:
+        """Settings come last, because apps create their services, and weights name apps."""
+        present = dict(list_services(self._state, self._stack))
+        served = {
+            name
+            for spec in self._contents.apps.values()
+            for name in (spec.service or spec.name, *spec.aliases, *spec.ports_by_service)
+        }
+        for name, service in self._contents.services.items():
+            before = present.get(name) or Service(name=name, created_at_s=0.0)
+            values = ((field, getattr(service, field)) for field in ServiceChange.__struct_fields__)
+            body = {field: value for field, value in values if value not in (None, getattr(before, field))}
+            if body and (service.own or name in served):
+                yield Planned("service", name, "update", self._request("PUT", f"/services/{name}", body))

@@ -1,0 +1,106 @@
+"""Plans the return of secrets and config files to saved values. These become new versions, so nothing is lost."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from api.dispatch.batch import RecordWrite
+from api.formats.apply.changes import Planned
+from api.restores.contents import Keys, read_value
+from consensus.model.mounts import DataMount
+from consensus.model.ownership import AuthorRights, find_least
+from consensus.model.secret import SecretUnavailable
+from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
+from consensus.model.versions import Versioned
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.stack_deploys import find_row
+from consensus.store.state import State
+
+W = TypeVar("W", bound=WorkloadSpec)
+_ROUTES = {
+    "secrets": ("secret", "/security/secrets", "/security/secrets/create", "value"),
+    "config_files": ("config-file", "/config-files", "/config-files", "content"),
+}
+
+
+class ValuePlan:
+    """`changes` restore the values. No version gets more than `rights`, or than its first author had."""
+
+    def __init__(self, keys: Keys, state: State, contents: StackContents, rights: AuthorRights) -> None:
+        self._keys, self._state, self._stack, self._rights = keys, state, contents.namespace, rights
+        self._numbers: dict[tuple[str, str, int], int] = {}
+        self._newest: dict[tuple[str, str], int] = {}
+        self.warnings: list[str] = []
+        self.changes = [
+            change
+            for table, rows in (("secrets", contents.secrets), ("config_files", contents.configs))
+            for name, saved in rows.items()
+            for change in self._plan(table, name, saved)
+        ]
+
+    def renumber(self, spec: W) -> W:
+        """Return a saved spec as a request that mounts the same values, under the numbers that they get here."""
+
+        def change(table: str, mount: DataMount) -> DataMount:
+            number = self._numbers.get((table, mount.name, mount.used_version))
+            follows = mount.version is None and number == self._newest.get((table, mount.name))
+            return replace(mount, pinned=0, version=None if follows else number)
+
+        return data_uses.map_data_mounts(spec, change)
+
+    def renews(self, spec: WorkloadSpec) -> bool:
+        """Return whether a request mounts the newest version of something that the changes write."""
+        written = {(each.kind, each.name) for each in self.changes}
+        mounts = ((table, mount) for table in _ROUTES for mount in data_uses.list_data_mounts(spec, table))
+        return any(mount.version is None and (_ROUTES[table][0], mount.name) in written for table, mount in mounts)
+
+    def _plan(self, table: str, name: str, saved: SavedData) -> Iterator[Planned]:
+        row = find_row(self._state, table, self._stack, name)
+        newest, value = (0, None) if row is None else (row.version, self._read(row, row.version))
+        if value is not None and (reason := self._explain_keeping(table, name, saved)):
+            if value != saved.get_value():
+                self.warnings.append(f"{_ROUTES[table][0]} {name} keeps its current value, because {reason}")
+            return
+        # New versions may push out the unused ones.
+        used = () if row is None else sorted(data_uses.list_used_versions(self._state, table, row.name))
+        known = {self._read(row, number): number for number in used if number in row.versions}
+        for version in saved.versions:
+            number = None if version is saved.versions[-1] else known.get(version.value)
+            if number is None and version.value != value:
+                yield self._write(table, name, saved, version, exists=bool(newest))
+                newest, value = newest + 1, version.value
+            self._numbers[table, name, version.number] = number or newest
+        self._newest[table, name] = newest
+
+    def _explain_keeping(self, table: str, name: str, saved: SavedData) -> str:
+        """Credentials for other systems have nothing to do with the stack's data, and old ones may have expired."""
+        if saved.type == "registry":
+            return "it is a registry login"
+        readers = [reader for reader, _ in data_uses.list_cluster_readers(self._state, table, self._stack, name)]
+        key = find_row(self._state, table, self._stack, name).name
+        if table == "secrets" and not data_uses.list_users(self._state, table, key):
+            readers += data_uses.list_further_users(self._state, key)
+        return f"{readers[0]} uses it" if readers else ""
+
+    def _read(self, row: Versioned, number: int) -> bytes | None:
+        """Return None for a value that cannot be decrypted, which the restore then replaces."""
+        try:
+            return read_value(self._keys, self._state, row, number)
+        except SecretUnavailable:
+            return None
+
+    def _write(self, table: str, name: str, saved: SavedData, version: SavedVersion, *, exists: bool) -> Planned:
+        kind, path, creation, field = _ROUTES[table]
+        body: dict[str, Any] = {field: base64.b64encode(version.value).decode(), "encoding": "base64"}
+        body |= {"description": saved.description, "labels": saved.labels}
+        body |= {"host": saved.host, "username": saved.username} if table == "secrets" else {"allow_empty": True}
+        rights, query = find_least(version.author_rights, self._rights), f"?namespace={self._stack}"
+        if exists:
+            return Planned(kind, name, "update", RecordWrite("PUT", f"{path}/{name}{query}", body, rights))
+        body |= {"name": name, "type": saved.type} if table == "secrets" else {"name": name}
+        return Planned(kind, name, "create", RecordWrite("POST", creation + query, body, rights))

@@ -1,0 +1,213 @@
+"""The restores of a stack: begin, list, get, undo."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+from msgspec.structs import asdict
+
+from api.dispatch.call import Call, refuse_problems
+from api.formats.apply.execution import DeployedObject, describe_object
+from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.responses import Response
+from api.resources.listing import Listing
+from api.resources.names import get_read_need
+from api.resources.route import Route
+from api.restores import submission
+from api.restores.swap import SwapPlan
+from api.views.backup import S3Body
+from api.views.fields import same_fields
+from api.views.restore import RestoreDetail, view_restore
+from consensus.commands import AdvanceRestore, ReleaseRestore
+from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
+from consensus.model.namespace import NAME_PATTERN
+from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, find_time_limit
+from consensus.model.restore import Restore, RestoreStatus, make_restore_id
+from consensus.queries import restores
+from consensus.rights.access import CHANGE_NODES, Access
+from runtime.backups.repository.errors import NoRepository, WrongPassphrase
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.location import open_location
+from runtime.volumes.backups.store import StoreError
+
+Action = Literal["restore", "cancel", "release"]
+
+
+class RestoreRepository(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A backup repository, such as another cluster's. It is only read, and its keys are dropped after the restore."""
+
+    target: DirectoryTarget | S3Body
+    passphrase: Annotated[str, Meta(min_length=1, max_length=1 << 16)]
+
+
+class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What to restore. The body may be left out.
+
+    Attributes:
+        point: the ID of a recovery point, or a time for the newest one at or before it. By default the newest one,
+            and a managed database whose data is lost also gets all commits that were archived since.
+        repository: by default that of the backup policy. Only for admins.
+        dry_run: whether to only check the restore, and report what it would change.
+    """
+
+    point: Annotated[str, Meta(min_length=1, max_length=100)] | None = None
+    repository: RestoreRepository | None = None
+    dry_run: bool = False
+
+
+class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The body may be left out. `dry_run`: whether to only report what the undo would do."""
+
+    dry_run: bool = False
+
+
+class RestoreStarted(RestoreDetail, frozen=True, kw_only=True):
+    """The restore that a request has started or ended.
+
+    Attributes:
+        action: an undo may instead `cancel` a restore, or `release` a stack that a failed restore keeps stopped.
+        changes: the objects that the restore creates, updates or deletes.
+    """
+
+    action: Action
+    changes: list[DeployedObject]
+
+
+async def restore_stack(call: Call) -> Response:
+    """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
+
+    The stack keeps serving while the data is fetched. Then it stops, all of it is replaced at once, and it starts.
+    """
+    stack = _read_stack(call)
+    submission.authorise_restore(call, stack)
+    body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
+    try:
+        find_time_limit(body.point)
+    except NoSuchPoint as error:
+        raise InvalidRequest(f"point: {error}") from None
+    access = None if body.repository is None else await _unlock(call, body.repository)
+    found = await submission.read_point(call, stack, body.point, access)
+    volumes = submission.add_latest_commits(call.state, found) if body.point is None else found.volumes
+    row = submission.make_restore(
+        call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings
+    )
+    return _describe(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
+
+
+async def undo_stack_restore(call: Call) -> Response:
+    """Undo the last restore of a stack, or cancel it if it has not replaced anything yet.
+
+    An undo is itself a restore, which the next undo reverses.
+    """
+    stack = _read_stack(call)
+    submission.authorise_restore(call, stack)
+    body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
+    state = call.state
+    if (newest := restores.find_newest_restore(state, stack)) is None:
+        raise NotFound(f"stack {stack!r} has no restore to undo")
+    is_open, row = not newest.status.is_final, restores.find_undoable(state, stack)
+    obstacle = "its previous state is no longer kept" if row is None else restores.explain_no_undo(state, row)
+    if row is not None and not obstacle and (row is newest or not is_open):
+        undo = restores.make_undo(state, row, submission.name_author(call))
+        return _describe(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
+    if not (is_open or newest.lacks_data):
+        raise Conflict(f"the restore of stack {stack!r} cannot be undone: {obstacle}")
+    cancel = AdvanceRestore(
+        newest.id, newest.version, RestoreStatus.CANCELLED, f"cancelled by {call.identity.username}"
+    )
+    if not body.dry_run:
+        await call.propose(cancel if is_open else ReleaseRestore(newest.id, starts=True))
+    return _describe(
+        call, call.state.restores.get(newest.id, newest), SwapPlan([], []), "cancel" if is_open else "release"
+    )
+
+
+async def list_stack_restores(call: Call) -> Response:
+    """List the retained restores of a stack, newest first."""
+    state = call.state
+    rows = restores.list_restores(state, _read_visible_stack(call))
+    return await call.paginate(rows[::-1], lambda row: view_restore(state, row))
+
+
+async def get_stack_restore(call: Call) -> Response:
+    """Get a restore of a stack, with its progress or its result."""
+    stack, number = _read_visible_stack(call), call.path["number"]
+    if not re.fullmatch(r"[0-9]{1,18}", number):
+        raise InvalidRequest(f"number: expected the number of a restore, got {number[:40]!r}")
+    if (row := call.state.restores.get(make_restore_id(stack, int(number)))) is None:
+        raise NotFound(f"stack {stack!r} has no restore {number}")
+    return Response(view_restore(call.state, row))
+
+
+def _read_stack(call: Call) -> str:
+    if not re.fullmatch(NAME_PATTERN, stack := call.path["stack_name"]):
+        raise InvalidRequest(f"stack_name: expected lowercase letters, digits, '.', '_' and '-', got {stack[:80]!r}")
+    return stack
+
+
+def _read_visible_stack(call: Call) -> str:
+    if not call.identity.reach(get_read_need("apps")).holds(stack := _read_stack(call)):
+        raise NotFound(f"there is no stack {stack!r}")
+    return stack
+
+
+async def _unlock(call: Call, given: RestoreRepository) -> RepositoryAccess:
+    """Nodes read the location with their own access to files, networks and cloud credentials."""
+    call.identity.authorise_in(CHANGE_NODES, None)
+    target: Target
+    if isinstance(given.target, DirectoryTarget):
+        target, secret = given.target, None
+    else:
+        secret = given.target.secret_access_key
+        sealed = None if secret is None else call.deps.seal(secret.encode())
+        target = S3Target(**same_fields(S3Place, given.target), secret_key_sealed=sealed)
+    refuse_problems((f"repository.target.{field}", problem) for field, problem in target.problems())
+    try:
+        repository = await Repository.unlock(open_location(target, secret), given.passphrase)
+    except WrongPassphrase as error:
+        raise InvalidRequest(f"repository.passphrase: {error}") from error
+    except NoRepository as error:
+        raise InvalidRequest(f"repository.target: {error}") from error
+    except StoreError as error:
+        raise Conflict(f"repository.target: {error}") from error
+    return RepositoryAccess(target=target, key_sealed=call.deps.seal(repository.key))
+
+
+def _describe(call: Call, row: Restore, plan: SwapPlan, action: Action = "restore") -> Response:
+    changes = [describe_object(each) for each in plan.changes]
+    return Response(RestoreStarted(**asdict(view_restore(call.state, row)), action=action, changes=changes))
+
+
+_PATH = "/stacks/{stack_name}/restores"
+ROUTES = (
+    Route(
+        method="GET",
+        path=_PATH,
+        access=Access.SELF,
+        handler=list_stack_restores,
+        listing=Listing("restores", RestoreDetail),
+    ),
+    Route(method="GET", path=_PATH + "/{number}", access=Access.SELF, handler=get_stack_restore, answer=RestoreDetail),
+    Route(
+        method="POST",
+        path=_PATH,
+        access=Access.SELF,
+        handler=restore_stack,
+        body=StackRestoreBody,
+        answer=RestoreStarted,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path=_PATH + "/undo",
+        access=Access.SELF,
+        handler=undo_stack_restore,
+        body=StackUndoBody,
+        answer=RestoreStarted,
+        batchable=False,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,140 @@
+"""The restores of stacks."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.views.container import time_or_none
+from consensus.encoding.timestamp import format_utc
+from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
+from consensus.queries import restores
+from consensus.queries.copy_records import is_away
+from consensus.queries.restore_progress import observe_restore
+from consensus.queries.undo import get_undo_s
+from consensus.store.state import State
+
+_MOST_NAMED = 3
+
+
+class RestoreVolume(Struct, frozen=True, kw_only=True):
+    """A volume whose data a restore replaces.
+
+    Attributes:
+        source: the files or the dump in a recovery point, a local snapshot, the copy kept for an undo, or no data.
+        latest_commits: whether a managed database also gets the commits that were archived after the recovery point.
+        data_at: the time of the restored data, including those commits once they are replayed.
+    """
+
+    name: str
+    source: VolumeSource
+    node: str | None
+    size_bytes: int
+    fetched_bytes: int
+    done: bool
+    latest_commits: bool
+    data_at: str
+
+
+class RestoreDetail(Struct, frozen=True, kw_only=True):
+    """A restore of a stack.
+
+    Attributes:
+        number: counts the restores of the stack, from 1.
+        message: what it waits for, or its result and what to do next.
+        applied: whether it has replaced the stack's data, specs and secrets. It replaces all of them or none.
+        author: null if the cluster started it.
+        point: the ID of the recovery point; null for local data.
+        data_at: the time of the recovery point or snapshot.
+        undo_until: when the replaced data expires; null if the restore cannot be undone.
+    """
+
+    stack: str
+    number: int
+    kind: RestoreKind
+    status: RestoreStatus
+    message: str
+    is_final: bool
+    applied: bool
+    author: str | None
+    source_stack: str
+    point: str | None
+    data_at: str
+    created_at: str
+    finished_at: str | None
+    undo_until: str | None
+    volumes: list[RestoreVolume]
+    warnings: list[str]
+
+
+def view_restore(state: State, row: Restore) -> RestoreDetail:
+    can_undo = row.previous is not None and not restores.explain_no_undo(state, row)
+    return RestoreDetail(
+        stack=row.stack,
+        number=row.number,
+        kind=row.kind,
+        status=row.status,
+        message=_explain_result(state, row, can_undo=can_undo) if row.status.is_final else _explain_wait(state, row),
+        is_final=row.status.is_final,
+        applied=row.is_swapped,
+        author=None if row.author is None else row.author.username,
+        source_stack=row.source.stack,
+        point=row.source.point or None,
+        data_at=format_utc(row.source.at_s),
+        created_at=format_utc(row.created_at_s),
+        finished_at=time_or_none(row.finished_at_s),
+        undo_until=format_utc((row.swapped_at_s or 0.0) + get_undo_s(state)) if can_undo else None,
+        volumes=[_view_volume(row, each) for each in row.volumes],
+        warnings=list(row.warnings),
+    )
+
+
+def _view_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
+    return RestoreVolume(
+        name=volume.name,
+        source=volume.source,
+        node=volume.node_id or None,
+        size_bytes=volume.size_bytes,
+        fetched_bytes=volume.size_bytes if volume.is_fetched else min(volume.size_bytes, volume.fetched_bytes),
+        done=volume.is_fetched and not volume.awaits_load,
+        latest_commits=bool(volume.until_s) if volume.is_fetched else volume.replays_wal,
+        data_at=format_utc(volume.until_s or row.source.at_s),
+    )
+
+
+def _explain_wait(state: State, row: Restore) -> str:
+    if lost := sorted({each.node_id for each in row.volumes if each.node_id and is_away(state, each.node_id)}):
+        return f"waiting for node {_join(lost)}"
+    if row.status is RestoreStatus.STOPPING:
+        return "stopping the services"
+    if row.status is RestoreStatus.LOADING:
+        return f"loading the dump of {_join([each.app for each in row.volumes if each.awaits_load])}"
+    if row.status is RestoreStatus.STARTING:
+        # Any time will do, because only deadlines depend on it.
+        services = observe_restore(state, row, row.step_at_s)
+        waiting = [f"{each.name} ({each.message})" for each in services if each.ready < each.wanted]
+        return f"waiting for {_join(waiting)}" if waiting else "checking that the services keep running"
+    if restores.map_missing_images(state, row):
+        return "fetching images"
+    if not all(each.node_id for each in row.volumes):
+        return "choosing nodes"
+    names = [each.name for each in row.volumes if not each.is_fetched]
+    return f"fetching {_join(names)}" if names else "checking the specs"
+
+
+def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
+    if row.status is RestoreStatus.SUCCEEDED:
+        return ""
+    if row.lacks_data:
+        return f"{row.message}; {restores.explain_restoring(state, row.stack)}"
+    if not row.is_swapped:
+        return f"{row.message}; nothing was changed"
+    for later in restores.list_restores(state, row.stack):
+        if later.is_automatic and later.source.undoes == row.number:
+            return f"{row.message}; restore {later.number} automatically returns the stack to its previous state"
+    advice = f"; `hivemind backup undo {row.stack}` returns to the state before the restore" * can_undo
+    return f"the data was restored, but {row.message}{advice}" if row.failures else row.message + advice
+
+
+def _join(names: list[str]) -> str:
+    more = len(names) - _MOST_NAMED
+    return ", ".join(names[:_MOST_NAMED]) + (f" and {more} more" if more > 0 else "")

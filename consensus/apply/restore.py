@@ -1,0 +1,228 @@
+"""The restores of stacks: their start, their stages and their end. `restore_swap` has the swap."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.apply import copy_record
+from consensus.apply import run as runs
+from consensus.apply.draft import Draft
+from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
+from consensus.model.namespace import short
+from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
+from consensus.model.run import JobRunStatus
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.queries import restores
+from consensus.queries.databases import explain_upgrading
+from consensus.queries.endings import list_indirect_dependencies
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.undo import explain_loading
+from consensus.store import lookups
+from consensus.store.state import State
+from consensus.store.tables import find_namespace, list_keys
+
+_CHANGED = "the restore has ended or changed meanwhile"
+
+
+def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
+    state, row = draft.state, command.row
+    last = restores.find_newest_restore(state, row.stack)
+    number = 1 if last is None else last.number + 1
+    is_open = last is not None and not last.status.is_final
+    if row.number not in (0, number) or (is_open and row.source.undoes != number - 1):
+        return conflict(
+            f"stack {row.stack!r} is already being restored: wait for that, or cancel it with"
+            f" `hivemind backup undo {row.stack}`"
+        )
+    if row.contents is None:
+        existing = (each for each in row.volumes if restores.find_volume(state, row.stack, each.name))
+        row = replace(row, volumes=tuple(existing))
+    if row.kind != "cluster" and (obstacle := explain_obstacle(state, row)):
+        return conflict(obstacle)
+    if row.lacks_data:
+        row = replace(row, spared=restores.list_spared(state, replace(row, contents=None)))
+    if last is not None and last.lacks_data:
+        row = replace(row, lacks_data=True, spared=last.spared)
+        last = update(draft, last, lacks_data=False)
+    if last is not None and is_open:
+        _end(draft, last, RestoreStatus.CANCELLED, f"undone by restore {number}")
+    row = replace(row, number=number, version=0, created_at_s=draft.time_s, step_at_s=draft.time_s)
+    draft.put(row)
+    _wake(draft, row.stack)
+    for old in restores.list_restores(draft.state, row.stack)[:-KEPT_RESTORES]:
+        if old.previous is None:
+            draft.delete(Restore, old.id)
+    return Done()
+
+
+def explain_obstacle(state: State, row: Restore) -> str:
+    """Return why the stack's data cannot be replaced now; "" if it can."""
+    if state.is_suspended(row.stack):
+        return f"the tenant of stack {row.stack!r} is suspended"
+    for each in row.volumes:
+        if (volume := restores.find_volume(state, row.stack, each.name)) is None:
+            continue
+        if volume.type != "local" or volume.snapshot:
+            return f"volume {each.name!r} is no longer a writable local volume: delete it first"
+        if loading := explain_loading(state, volume):
+            return f"{loading}: wait for its end"
+    upgrades = (explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
+    return next(filter(None, upgrades), "")
+
+
+def find_open(draft: Draft, key: str, version: int | None = None) -> Restore | Refusal:
+    row = draft.state.restores.get(key)
+    return conflict(_CHANGED) if row is None or row.status.is_final or version not in (None, row.version) else row
+
+
+def update(draft: Draft, row: Restore, **changes: Any) -> Restore:
+    changed = replace(row, version=row.version + 1, **changes)
+    if changed.status is not row.status:
+        changed = replace(changed, step_at_s=draft.time_s)
+    draft.put(changed)
+    if (changed.status, changed.closes_domains) != (row.status, row.closes_domains):
+        _wake(draft, row.stack)
+    return changed
+
+
+def _wake(draft: Draft, stack: str) -> None:
+    draft.touched_apps.update(spec.name for spec in restores.list_workloads(draft.state, stack))
+
+
+def place(draft: Draft, command: PlaceRestore) -> AnyOutcome:
+    if isinstance(row := find_open(draft, command.id, command.version), Refusal):
+        return row
+    update(draft, row, volumes=command.volumes)
+    return Done()
+
+
+def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
+    if isinstance(row := find_open(draft, command.id, command.version), Refusal):
+        return row
+    match row.status, command.status:
+        case RestoreStatus.FETCHING, RestoreStatus.STOPPING if all(each.is_fetched for each in row.volumes):
+            _stop(draft, row)
+        case RestoreStatus.STARTING, RestoreStatus.STARTING:
+            update(draft, row, opens_early=True)
+        case RestoreStatus.STARTING, RestoreStatus.SUCCEEDED:
+            _end(draft, row, command.status, command.message)
+        case _, RestoreStatus.CANCELLED:
+            _end(draft, row, command.status, command.message)
+        case _, RestoreStatus.FAILED:
+            _fail(draft, replace(row, failures=command.failures), command.message)
+        case _:
+            return conflict(_CHANGED)
+    return Done()
+
+
+def _stop(draft: Draft, row: Restore) -> None:
+    """The leader removes the replicas. Specs stay as they are, so a restore that fails has nothing to put back."""
+    row = update(draft, row, status=RestoreStatus.STOPPING, spared=restores.list_spared(draft.state, row))
+    for run_id in sorted({task.run for task in restores.list_held_tasks(draft.state, row)}):
+        if (run := draft.state.runs.get(run_id)) is not None and not run.status.finished:
+            runs.finish(draft, run, JobRunStatus.STOPPED, "the stack is being restored")
+
+
+def start_services(draft: Draft, row: Restore) -> None:
+    """Let the stack run; or, while dumps are left to load, only their databases and what those depend on."""
+    if not any(each.awaits_load for each in row.volumes):
+        update(draft, row, status=RestoreStatus.STARTING, lacks_data=False, loaders=())
+        return
+    apps = (find_row(draft.state, "apps", row.stack, each.app) for each in row.volumes if each.source == "dump")
+    keys = [app.name for app in apps if app is not None]
+    keys += [each.app for each in list_indirect_dependencies(draft.state, keys)]
+    update(draft, row, status=RestoreStatus.LOADING, lacks_data=True, loaders=tuple(sorted(set(map(short, keys)))))
+
+
+def _fail(draft: Draft, row: Restore, message: str) -> None:
+    """A failed load is undone automatically: only the databases have run, so no write is lost."""
+    is_loading = row.status is RestoreStatus.LOADING
+    row = _end(draft, row, RestoreStatus.FAILED, message)
+    if is_loading and row.previous is not None and not restores.explain_no_undo(draft.state, row):
+        begin(draft, BeginRestore(replace(restores.make_undo(draft.state, row, row.author), is_automatic=True)))
+
+
+def _end(draft: Draft, row: Restore, status: RestoreStatus, message: str) -> Restore:
+    for each in row.staged_volumes:
+        _discard(draft, row, each)
+    source = replace(row.source, access=None)
+    return update(draft, row, status=status, message=message, finished_at_s=draft.time_s, source=source, contents=None)
+
+
+def _discard(draft: Draft, row: Restore, staged: VolumeRestore) -> None:
+    key = restores.find_volume_key(draft.state, row.stack, staged.name)
+    copy_record.discard_staged(draft, key, row.stack, staged.node_id, staged.engine_name)
+
+
+def release(draft: Draft, command: ReleaseRestore) -> AnyOutcome:
+    row = draft.state.restores.get(command.id)
+    if row is None or not row.status.is_final:
+        return conflict(_CHANGED)
+    update(draft, row, previous=None, lacks_data=row.lacks_data and not command.starts)
+    return Done()
+
+
+def begin_fetch(draft: Draft, command: BeginFetch) -> AnyOutcome:
+    if isinstance(row := find_open(draft, command.id), Refusal):
+        return row
+    volume = row.find_volume(command.volume)
+    if volume is not None and volume.engine_name == command.engine_name:
+        return Done()
+    if volume is None or volume.is_fetched or command.attempt != volume.attempts + 1:
+        return conflict(_CHANGED)
+    if volume.engine_name:
+        _discard(draft, row, volume)
+    draft.put(
+        row.with_volume(replace(volume, engine_name=command.engine_name, attempts=command.attempt, fetched_bytes=0))
+    )
+    return Done()
+
+
+def report_fetch(draft: Draft, command: ReportFetch) -> AnyOutcome:
+    if isinstance(row := find_open(draft, command.id), Refusal):
+        return row
+    volume = row.find_volume(command.volume)
+    if volume is None or volume.engine_name != command.engine_name:
+        return conflict(_CHANGED)
+    is_loading = row.status is RestoreStatus.LOADING and volume.awaits_load
+    row = replace(row, warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))))
+    if command.problem and (is_loading or not volume.is_fetched):
+        _fail(draft, row, f"volume {volume.name}: {command.problem}")
+    elif is_loading and command.is_loaded:
+        start_services(draft, row.with_volume(replace(volume, is_loaded=True)))
+    elif not volume.is_fetched:
+        done = replace(volume, fetched_bytes=command.fetched_bytes, is_fetched=command.is_fetched)
+        draft.put(row.with_volume(replace(done, until_s=command.until_s)))
+    return Done()
+
+
+def track(draft: Draft) -> None:
+    """At the end of an entry, delete the restores of namespaces whose last app or job a user has deleted."""
+    if not draft.state.restores:
+        return
+    written = dict(draft.written)
+    for table, key in written:
+        if table not in ("apps", "jobs") or key in getattr(draft.state, table):
+            continue
+        stack = find_namespace(draft.before, table, key) or ""
+        is_used = any(draft.state.get_members(lookups.IN_NAMESPACE[each], stack) for each in ("apps", "jobs"))
+        if not is_used and not any(
+            ("restores", row.id) in written for row in restores.list_restores(draft.state, stack)
+        ):
+            forget_stack(draft, stack)
+
+
+def forget_stack(draft: Draft, stack: str) -> None:
+    """Cancel and delete the restores of a namespace."""
+    for row in restores.list_restores(draft.state, stack):
+        for each in row.staged_volumes:
+            _discard(draft, row, each)
+        draft.delete(Restore, row.id)
+
+
+def forget_cluster(draft: Draft) -> None:
+    """Prepare the state of a backup for a new cluster, which has none of the copies that the rows name."""
+    for key in sorted(draft.state.restores):
+        draft.delete(Restore, key)

@@ -1,0 +1,160 @@
+"""The swap of a restore: one batch that gives a stopped stack its restored objects and data, or changes nothing.
+
+Between `BeginSwap` and `FinishSwap` are the ordinary commands for secrets, volumes, apps and jobs.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import cluster_image, database, restore, rollout, stack_deploy, volume_data
+from consensus.apply.draft import Draft
+from consensus.apply.task import forget
+from consensus.commands import BeginSwap, FinishSwap, PushImage
+from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
+from consensus.model.app import App, StoppedApp
+from consensus.model.copy_record import Undo, copy_id
+from consensus.model.namespace import short
+from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
+from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_contents import StackContents
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.queries import restores
+from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.stack_deploys import find_row
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
+    if isinstance(row := restore.find_open(draft, command.id, command.version), Refusal):
+        return row
+    if row.kind != "cluster" and (obstacle := restore.explain_obstacle(draft.state, row)):
+        return conflict(obstacle)
+    draft.put(replace(row, is_swapping=True))
+    # A rollout, or its automatic rollback, would run other code on the restored data.
+    reason = f"superseded by restore {row.number}"
+    stack_deploy.supersede(draft, row.stack, reason)
+    for key in list_keys(draft.state, "apps", row.stack):
+        if short(key) not in row.spared:
+            rollout.abandon(draft, draft.state.apps[key], reason)
+    if row.contents is None:
+        return Done()
+    if row.stack in draft.state.last_deploys:
+        draft.delete(StackCheckpoint, row.stack)
+    for each in row.volumes:
+        # The restored data may be of another major version. Its server reports that.
+        database.forget_volume(draft, restores.find_volume_key(draft.state, row.stack, each.name))
+    return _tag_images(draft, row.contents.objects) or Done()
+
+
+def _tag_images(draft: Draft, wanted: StackContents) -> Refusal | None:
+    for image in wanted.images:
+        version, present = image.current, draft.state.find_held_image(image.name, wanted.namespace)
+        if version is None or (present is not None and present.digest == version.digest):
+            continue
+        # Only in a dry run has the image not been loaded yet.
+        held = draft.state.find_held_image(restores.name_by_digest(image, version), wanted.namespace) or version
+        if isinstance(outcome := cluster_image.push(draft, PushImage(wanted.namespace, image.name, held)), Refusal):
+            return outcome
+    return None
+
+
+def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
+    if isinstance(row := restore.find_open(draft, command.id), Refusal):
+        return row
+    if row.status is not RestoreStatus.STOPPING or not row.is_swapping or restores.list_running_tasks(draft.state, row):
+        return conflict("the stack has not stopped")
+    if problem := next(filter(None, (_explain_unusable(draft.state, row, each) for each in row.volumes)), ""):
+        return conflict(problem)
+    for task in restores.list_held_tasks(draft.state, row):
+        forget(draft, task, recreate=False)
+    volumes = tuple(_swap_volume(draft, row, each) for each in row.volumes)
+    if row.contents is not None:
+        _restore_records(draft, row.contents.objects)
+    for key in list_keys(draft.state, "apps", row.stack):
+        _move_global_slots(draft, key)
+    for old in restores.list_restores(draft.state, row.stack):
+        if old.previous is not None:
+            draft.put(replace(old, previous=None))
+    before = {spec.name for spec in restores.list_workloads(draft.before, row.stack)}
+    created = (short(spec.name) for spec in restores.list_workloads(draft.state, row.stack) if spec.name not in before)
+    swapped = replace(
+        row,
+        volumes=volumes,
+        contents=None,
+        previous=command.previous,
+        created=tuple(created),
+        is_swapping=False,
+        swapped_at_s=draft.time_s,
+        warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))),
+    )
+    restore.start_services(draft, swapped)
+    return Done()
+
+
+def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:
+    volume = restores.find_volume(state, row.stack, new.name)
+    if volume is None or volume.type != "local":
+        return f"volume {new.name!r} was deleted"
+    if is_away(state, new.node_id):
+        return f"node {new.node_id}, which has the restored data of volume {new.name!r}, is unreachable"
+    key = copy_id(new.engine_name)
+    if key in state.discarded_copies or (new.source == "kept" and key not in state.kept_copies):
+        return f"the restored data of volume {new.name!r} was deleted"
+    return ""
+
+
+def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestore:
+    volume = draft.state.volumes[restores.find_volume_key(draft.state, row.stack, new.name)]
+    live = find_live_copy(draft.state, volume.name, volume.node_id)
+    # Without an index, `volume undo` does not return to half a dump.
+    order = Undo(cause=f"restore {row.number} of the stack", index=0 if row.lacks_data else draft.index)
+    volume_data.swap(draft, volume, new.node_id, new.engine_name, order)
+    # A test of a stack that cannot start only checks its dumps, which the fetch has done.
+    is_loaded = row.kind == "test" and new.source == "dump" and not find_row(draft.state, "apps", row.stack, new.app)
+    had_data = live is not None and live.status == "present"
+    return replace(new, kept_copy=copy_id(live.engine_name) if live and had_data else "", is_loaded=is_loaded)
+
+
+def _restore_records(draft: Draft, wanted: StackContents) -> None:
+    """Restore what the cluster records about apps and jobs besides their specs."""
+    for name in sorted(wanted.apps):
+        if (app := find_row(draft.state, "apps", wanted.namespace, name)) is None:
+            continue
+        if name in wanted.pages and app.name not in draft.before.apps:
+            pages = {domain: page for domain, page in wanted.pages[name].items() if domain in app.spec.domains}
+            draft.put_app(replace(app, pages=pages))
+        if name in wanted.stopped and (app.spec.is_global or not app.spec.replicas):
+            draft.put(StoppedApp(app=app.name, replicas=wanted.stopped[name]))
+        elif app.spec.is_global and app.name in draft.state.stopped_apps:
+            draft.delete(StoppedApp, app.name)
+        if name in wanted.anonymous_volumes:
+            _restore_slots(draft, app, wanted)
+    for name in wanted.paused:
+        if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
+            draft.put_job(replace(job, is_paused=True))
+
+
+def _restore_slots(draft: Draft, app: App, wanted: StackContents) -> None:
+    def resolve(mounts: tuple[AnonymousMount, ...]) -> tuple[AnonymousMount, ...]:
+        found = ((each, restores.find_volume(draft.state, wanted.namespace, short(each.volume))) for each in mounts)
+        return tuple(replace(each, volume=volume.name) for each, volume in found if volume and volume.type == "local")
+
+    saved = sorted(wanted.anonymous_volumes[short(app.name)].items())
+    slots = {key: replace(slot, used=resolve(slot.used), unused=resolve(slot.unused)) for key, slot in saved}
+    known = draft.state.app_volumes.get(app.name) or AppVolumes(app=app.name)
+    draft.put(replace(known, slots=known.slots | slots))
+
+
+def _move_global_slots(draft: Draft, app: str) -> None:
+    """The slots of a global app are named after nodes, so they follow data that was restored to another node."""
+    if (row := draft.state.app_volumes.get(app)) is None:
+        return
+    slots = dict(row.slots)
+    for key, slot in sorted(row.slots.items()):
+        volume = draft.state.volumes.get(slot.used[0].volume) if key.startswith("@") and slot.used else None
+        if volume is not None and volume.node_id and f"@{volume.node_id}" not in slots:
+            slots[f"@{volume.node_id}"] = slots.pop(key)
+    if slots != row.slots:
+        draft.put(replace(row, slots=slots))

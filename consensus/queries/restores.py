@@ -1,0 +1,223 @@
+"""Finds the restores of a stack, and what they hold, replace and keep."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
+from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.model.namespace import short
+from consensus.model.recovery_point import RecoveryPoint
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.stack_deploy import DeployAuthor
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.namespaces import map_namespaces
+from consensus.store import lookups
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+def list_restores(state: State, stack: str) -> list[Restore]:
+    """Return the retained restores of a stack, the oldest first."""
+    rows = (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_STACK, stack))
+    return sorted(rows, key=lambda row: row.number)
+
+
+def find_newest_restore(state: State, stack: str) -> Restore | None:
+    rows = list_restores(state, stack) if state.restores else []
+    return rows[-1] if rows else None
+
+
+def find_open_restore(state: State, stack: str) -> Restore | None:
+    row = find_newest_restore(state, stack)
+    return None if row is None or row.status.is_final else row
+
+
+def list_open_restores(state: State) -> list[Restore]:
+    return [state.restores[key] for key in state.find(lookups.RESTORES_BY_TRAIT, "open")]
+
+
+def explain_restoring(state: State, stack: str) -> str:
+    """Return why the stack's data is not its own at the moment; "" if no restore keeps it stopped."""
+    row = find_newest_restore(state, stack)
+    if row is None or not row.is_holding:
+        return ""
+    if not row.status.is_final:
+        return f"stack {stack!r} is being restored: wait for that, or cancel it with `hivemind backup undo {stack}`"
+    return (
+        f"stack {stack!r} stays stopped, because its data is incomplete: run `hivemind backup restore {stack}`, or"
+        f" give up the restore with `hivemind backup undo {stack}`"
+    )
+
+
+def is_held(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether a restore keeps the containers of a stored spec from running."""
+    row = find_newest_restore(state, spec.namespace)
+    return row is not None and row.holds(short(spec.name))
+
+
+def is_task_held(state: State, task: Task) -> bool:
+    return bool(state.restores) and is_held(state, state.specs[task.app, task.revision])
+
+
+def is_closed(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether a restore keeps the domains of an app closed, or the runs of a job from starting."""
+    row = find_newest_restore(state, spec.namespace)
+    return row is not None and row.closes_domains and short(spec.name) not in row.spared
+
+
+def is_swapping(state: State, stack: str) -> bool:
+    row = find_newest_restore(state, stack)
+    return row is not None and row.is_swapping
+
+
+def find_volume_key(state: State, stack: str, name: str) -> str:
+    """Return the key that a volume has, or will get."""
+    return find_or_make_key(map_namespaces(state, "volumes"), stack, name)
+
+
+def find_volume(state: State, stack: str, name: str) -> Volume | None:
+    return state.volumes.get(find_volume_key(state, stack, name))
+
+
+def has_data(state: State, volume: Volume | None) -> bool:
+    """Return whether the volume has data on a node that is within reach."""
+    copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
+    return copy is not None and copy.status == "present" and not is_away(state, copy.node_id)
+
+
+def list_workloads(state: State, stack: str) -> Iterator[WorkloadSpec]:
+    for table in ("apps", "jobs"):
+        yield from (getattr(state, table)[key].spec for key in list_keys(state, table, stack))
+
+
+def list_removed(state: State, row: Restore) -> list[str]:
+    """Return the apps and jobs that the restore deletes: those that its stack or Helm releases have gained since."""
+    if row.contents is None:
+        return []
+    wanted = row.contents.objects
+    owners = {(label, spec.labels.get(label)) for spec in wanted.workloads for label in (STACK_LABEL, RELEASE_LABEL)}
+    return [
+        name
+        for spec in list_workloads(state, row.stack)
+        if (name := short(spec.name)) not in wanted.apps and name not in wanted.jobs and HOOK_LABEL not in spec.labels
+        if name in row.removes or not owners.isdisjoint(spec.labels.items())
+    ]
+
+
+def list_spared(state: State, row: Restore) -> tuple[str, ...]:
+    """Return the apps and jobs of the namespace whose specs and data the restore does not replace."""
+    if row.contents is None:
+        return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_finished(state, spec))
+    wanted, volumes = row.contents.objects, [find_volume_key(state, row.stack, each.name) for each in row.volumes]
+    touched = {*wanted.apps, *wanted.jobs, *list_removed(state, row)}
+    touched.update(short(task.app) for volume in volumes for task in state.list_volume_users(volume))
+
+    def is_spared(spec: WorkloadSpec) -> bool:
+        mounts = any(mount.may_mean(volume) for mount in spec.all_volumes for volume in volumes)
+        return is_finished(state, spec) or not (mounts or short(spec.name) in touched)
+
+    return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
+
+
+def is_finished(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether an app outside of stacks has run to its end. A restore must not repeat such a command."""
+    if STACK_LABEL in spec.labels or spec.name not in state.apps or spec.name in state.specs_by_awaited_app:
+        return False
+    tasks = state.list_app_tasks(spec.name)
+    return bool(tasks) and all(task.has_completed for task in tasks)
+
+
+def list_held_tasks(state: State, row: Restore) -> list[Task]:
+    """Return the tasks that must end before the swap."""
+    owners = (spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared)
+    tasks = {task.id: task for owner in owners for task in state.list_app_tasks(owner)}
+    for each in row.volumes:
+        users = state.list_volume_users(find_volume_key(state, row.stack, each.name))
+        tasks |= {task.id: task for task in users if not task.has_completed}
+    return [task for _, task in sorted(tasks.items()) if not task.is_ended_attempt]
+
+
+def list_running_tasks(state: State, row: Restore) -> list[Task]:
+    """Return those of the held tasks that may still write. A lost node only has data that the swap replaces."""
+    return [task for task in list_held_tasks(state, row) if task.node_id and not is_away(state, task.node_id)]
+
+
+def name_by_digest(image: ClusterImage, version: ImageVersion) -> str:
+    return f"{image.name.removesuffix(':')}@{version.digest}"
+
+
+def map_missing_images(state: State, row: Restore) -> dict[str, ImageVersion]:
+    """Return the wanted images that the namespace does not have, by their names with digests."""
+    images = () if row.contents is None else row.contents.objects.images
+    wanted = {name_by_digest(image, version): version for image in images for version in image.versions}
+    return {name: version for name, version in wanted.items() if state.find_held_image(name, row.stack) is None}
+
+
+def list_retained_digests(state: State, stack: str) -> Iterator[str]:
+    """Yield the images that a restore, or its undo, is going to need."""
+    for row in list_restores(state, stack):
+        for contents in filter(None, (row.contents, row.previous)):
+            yield from (version.digest for image in contents.objects.images for version in image.versions)
+
+
+def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tuple[VolumeRestore, ...]:
+    return tuple(
+        VolumeRestore(
+            name=entry.name,
+            source="dump" if entry.dump else "archive",
+            size_bytes=entry.data.size_bytes,
+            app=entry.app,
+            replays_wal=replays_wal and entry.consistency == "snapshot",
+        )
+        for entry in point.volumes
+    )
+
+
+def find_undoable(state: State, stack: str) -> Restore | None:
+    """Return the last restore that has changed the stack, if it still has the objects from before."""
+    return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
+
+
+def explain_no_undo(state: State, row: Restore) -> str:
+    """Return why the data from before a restore cannot come back as a whole; "" if it can."""
+    for each in row.volumes:
+        copy = state.kept_copies.get(each.kept_copy)
+        if each.awaits_load and not each.kept_copy:
+            return f"volume {each.name} had no data before"
+        if each.kept_copy and copy is None:
+            return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
+        if copy is not None and (not copy.found or is_away(state, copy.node_id)):
+            return f"the earlier data of volume {each.name} is on node {copy.node_id}, which is unreachable"
+    return ""
+
+
+def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
+    """Return the restore that undoes `row`. `explain_no_undo` must have no objection."""
+    kept = {each.name: state.kept_copies[each.kept_copy] for each in row.volumes if each.kept_copy}
+    volumes = (
+        VolumeRestore(
+            name=name,
+            source="kept",
+            origin=copy.id,
+            node_id=copy.node_id,
+            engine_name=copy.engine_name,
+            is_fetched=True,
+        )
+        for name, copy in kept.items()
+    )
+    others = (each.name for each in row.volumes if each.name not in kept)
+    return Restore(
+        stack=row.stack,
+        kind="undo",
+        author=author,
+        source=RestoreSource(stack=row.stack, at_s=row.swapped_at_s or 0.0, undoes=row.number),
+        volumes=tuple(volumes),
+        contents=row.previous,
+        removes=row.created,
+        warnings=tuple(f"volume {name} had no data before, and keeps the restored data" for name in others),
+    )

@@ -1,0 +1,132 @@
+"""Executes the steps of restores on the leader, each in a task of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+import structlog
+import trio
+from consensus.model.recovery_point import RepositoryAccess
+from msgspec.structs import replace
+
+from api.dispatch.call import Services
+from api.http.errors import Conflict, Timeout, Unavailable, translate, translate_refusal
+from api.restores.calls import make_author_call
+from api.restores.swap import commit_swap, rehearse_swap
+from consensus.commands import AdvanceRestore, AnyCommand, PushImage
+from consensus.model.cluster_image import ImageVersion
+from consensus.model.restore import Restore, RestoreStatus
+from consensus.outcomes import Refusal
+from consensus.queries.restores import map_missing_images
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
+from consensus.store import lookups
+from consensus.store.state import State
+from hivemind.api_server.deploy_driver import RETRY_S, follow_decisions
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail
+from hivemind.orchestrator.stack_deploys import Wait
+from runtime.supervision.workers import Workers
+from runtime.volumes.backups.store import StoreError
+
+log = structlog.get_logger()
+
+LoadImages = Callable[[RepositoryAccess | None, Sequence[ImageVersion]], Awaitable[None]]
+"""Copies images from a repository to this node. Raises StoreError."""
+_INPUTS = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools")
+_THREAD_FROM_APPS = 20
+
+
+class RestoreDriver:
+    """`proposer` submits to this node's Raft only. The swap goes through the API's `services`."""
+
+    def __init__(
+        self, node_id: str, services: Services, proposer: Proposer, raft: RaftView, load_images: LoadImages
+    ) -> None:
+        self._node_id = node_id
+        self._services = services
+        self._deps = services.deps
+        self._fsm = services.deps.replica
+        self._proposer = proposer
+        self._raft = raft
+        self._load_images = load_images
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(self._raft, lambda _term: self._lead())
+
+    async def _lead(self) -> None:
+        async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
+            while True:
+                workers.update(
+                    {
+                        (key, trait): (
+                            f"restore {key}",
+                            partial(follow_decisions, self._deps, inputs, partial(self._advance, key)),
+                        )
+                        for trait, inputs in (("open", _INPUTS), ("undoable", ("restores", "settings")))
+                        for key in self._fsm.state.get_members(lookups.RESTORES_BY_TRAIT, trait)
+                    }
+                )
+                await self._fsm.wait_for_change(restores=self._fsm.state.restores)
+
+    async def _advance(self, key: str) -> Wait | None:
+        """Try the next step. Returns a Wait if none is due."""
+        if (row := self._fsm.state.restores.get(key)) is None:
+            return Wait()
+        decision = await self._decide(self._fsm.state, row)
+        if isinstance(decision, Wait):
+            return decision
+        await (self._try_step(row, decision) if isinstance(decision, Step) else self._propose(decision))
+        return None
+
+    async def _decide(self, state: State, row: Restore) -> Decision:
+        make = partial(decide, state, row, self._deps.now_s())
+        apps = row.contents.objects.apps if row.contents else state.get_members(lookups.IN_NAMESPACE["apps"], row.stack)
+        return make() if len(apps) < _THREAD_FROM_APPS else await trio.to_thread.run_sync(make)
+
+    async def _try_step(self, row: Restore, step: Step) -> None:
+        try:
+            await self._execute(row, step)
+        except Exception as raised:
+            error = translate(raised)
+            log.info("restore_step_failed", restore=row.id, step=step.name, reason=error.message)
+            # Any other error ends the restore, so that a stopped stack runs again.
+            is_late = step is Step.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
+            if isinstance(error, Unavailable | Timeout) and not is_late:
+                await trio.sleep(RETRY_S)
+            elif await self._decide(self._fsm.state, row) is step:
+                await self._propose(fail(row, error.message.removesuffix("; nothing was done")))
+
+    async def _execute(self, row: Restore, step: Step) -> None:
+        if step is Step.LOAD_IMAGES:
+            for name, version in map_missing_images(self._fsm.state, row).items():
+                await self._load_image(row, name, version)
+        elif step is Step.STOP:
+            # A fetch may take hours. The stack must not stop for a swap that would be refused by now.
+            await rehearse_swap(make_author_call(self._services, row), row)
+            await self._propose(AdvanceRestore(row.id, row.version, RestoreStatus.STOPPING))
+        else:
+            await commit_swap(make_author_call(self._services, row), row)
+
+    async def _load_image(self, row: Restore, name: str, version: ImageVersion) -> None:
+        """Store an image under its digest alone. Only the swap moves its tag."""
+        held = self._fsm.state.find_held_image(name, row.source.stack)
+        if held is None or not held.holders:
+            try:
+                await self._load_images(row.source.access, [version])
+            except StoreError as error:
+                raise Conflict(f"image {name} cannot be restored: {error}") from error
+            held = replace(version, holders=[self._node_id])
+        outcome = (await self._proposer.propose(PushImage(row.stack, name, held))).outcome
+        if isinstance(outcome, Refusal):
+            raise translate_refusal(outcome)
+        if self._fsm.state.find_held_image(name, row.stack) is None:
+            raise Conflict(f"the recovery point has an invalid image name: {name!r:.200}")
+
+    async def _propose(self, command: AnyCommand) -> None:
+        if not (await try_command(self._proposer, command)).is_accepted:
+            await trio.sleep(RETRY_S)

@@ -1,0 +1,193 @@
+"""``backup restore``, ``backup undo`` and ``backup restores``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option, point_option
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
+from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
+from hivemind.terminal.table import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_COLUMNS = {
+    "NUMBER": "number",
+    "KIND": "kind",
+    "STATUS": "status",
+    "POINT": "point",
+    "AUTHOR": "author",
+    "STARTED": "created_at",
+    "MESSAGE": "message",
+}
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Only check, and show what would change.")
+_detach_option = click.option("-d", "--detach", is_flag=True, help="Return at once. The cluster finishes the restore.")
+
+
+@click.command()
+@click.argument("stack")
+@point_option
+@click.option("--from", "location", metavar="LOCATION", help="Repository of another cluster: a directory or s3://…")
+@passphrase_option(help="File with the passphrase of the repository in --from.")
+@location_options
+@_dry_run_option
+@_detach_option
+@add_yes_option
+@pass_session
+def restore(
+    session: Session,
+    stack: str,
+    point: str | None,
+    location: str | None,
+    passphrase: str | None,
+    dry_run: bool,
+    detach: bool,
+    yes: bool,
+    **s3: Any,
+) -> None:
+    """Restore the code, secrets and data of a stack.
+
+    The stack keeps serving while the data is fetched, and its domains reopen once its services are healthy.
+    `backup undo` reverses the restore. STACK may be a deleted stack, or a namespace.
+    """
+    body: dict[str, Any] = {"point": point}
+    if location is not None and passphrase is not None:
+        body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
+    elif location is not None:
+        raise click.UsageError("expected --passphrase-file with --from")
+    elif passphrase is not None or any(value is not None for value in s3.values()):
+        raise click.UsageError("expected --from LOCATION with --passphrase-file and --s3-…")
+    path = _make_path(stack)
+    if dry_run or may_ask(yes=yes):
+        plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
+        if not _approve(session, plan, _describe_plan(plan), dry_run=dry_run):
+            return
+        if not any(each["latest_commits"] for each in plan["volumes"]):
+            # A backup of the damaged data may finish while the question waits.
+            body["point"] = plan["point"]
+    _follow(session, session.ask(lambda client: copy_data(client, path, body)), detach=detach)
+
+
+@click.command()
+@click.argument("stack")
+@_dry_run_option
+@_detach_option
+@add_yes_option
+@pass_session
+def undo(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool) -> None:
+    """Undo or cancel the last restore of a stack.
+
+    The stack gets back the code, secrets and data that the restore replaced. A second undo reverses the first.
+    """
+    path = f"{_make_path(stack)}/undo"
+    if dry_run or may_ask(yes=yes):
+        plan = session.ask(lambda client: client.post(path, {"dry_run": True}))
+        texts = {
+            "cancel": f"This cancels restore {plan['number']} of stack {stack}.",
+            "release": f"This lets stack {stack} start although its data is incomplete.",
+        }
+        if not _approve(session, plan, texts.get(plan["action"]) or _describe_plan(plan), dry_run=dry_run):
+            return
+    row = session.ask(lambda client: client.post(path, {}))
+    if row["action"] == "restore":
+        _follow(session, row, detach=detach)
+    elif row["action"] == "cancel":
+        _show(session, row, f"Restore {row['number']} of stack {stack} was {row['message']}.")
+    else:
+        _show(session, row, f"Stack {stack} may start again. Its data was not restored.")
+
+
+@click.command("restores")
+@click.argument("stack")
+@pass_session
+def list_restores(session: Session, stack: str) -> None:
+    """List the recent restores of a stack, with their progress or result."""
+    show(session.output, session.ask(lambda client: client.get(_make_path(stack)))["restores"], _COLUMNS)
+
+
+async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[str, Any]:
+    """Print the progress and the warnings of a restore, and return it. Raises click.ClickException if it fails."""
+    from hivemind.watching.restore_progress import watch_restore
+
+    row = await watch_restore(client, started)
+    _print_warnings(row)
+    if row["status"] != "succeeded":
+        outcome = "failed:" if row["status"] == "failed" else "was"
+        raise click.ClickException(escape_controls(f"the restore of {row['stack']} {outcome} {row['message']}"))
+    return row
+
+
+def _make_path(stack: str) -> str:
+    return f"/stacks/{path_part(stack)}/restores"
+
+
+def _approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bool) -> bool:
+    """Show the plan, and return whether to execute it. Raises click.Abort."""
+    _print_warnings(plan)
+    if dry_run:
+        _show(session, plan, text)
+        return False
+    print_remark(escape_controls(text))
+    confirm("Continue?", yes=False)
+    return True
+
+
+def _follow(session: Session, started: Mapping[str, Any], *, detach: bool) -> None:
+    stack = started["stack"]
+    hint = f"`hivemind backup restores {stack}` shows its progress, and `hivemind backup undo {stack}` cancels it."
+    if detach:
+        _print_warnings(started)
+        _show(session, started, f"Restore {started['number']} has started. {hint}")
+        return
+    with explain_interrupt(f"The restore continues. {hint}"):
+        row = session.run(lambda client: wait_for_restore(client, started))
+    lines = [f"Restored stack {stack} to {_describe_source(row)}."]
+    for each in (each for each in row["volumes"] if each["latest_commits"]):
+        lines.append(
+            f"The database in volume {each['name']} has all commits up to {_format_time(each['data_at'])}, so it is"
+            f" newer than the files and the code. `--point {row['point']}` restores all of them to the same instant."
+        )
+    if row["undo_until"]:
+        lines.append(f"`hivemind backup undo {stack}` reverses this until {_format_time(row['undo_until'])}.")
+    _show(session, row, *lines)
+
+
+def _describe_plan(plan: Mapping[str, Any]) -> str:
+    text = f"This restores stack {plan['stack']} to {_describe_source(plan)}."
+    if volumes := [each["name"] + " (with all archived commits)" * each["latest_commits"] for each in plan["volumes"]]:
+        text += f" It replaces the data of {', '.join(volumes)}."
+    for verb in ("create", "update", "delete"):
+        if names := dict.fromkeys(
+            f"{each['kind']} {each['name']}" for each in plan["changes"] if each["change"] == verb
+        ):
+            text += f" It {verb}s {', '.join(names)}."
+    return text
+
+
+def _describe_source(row: Mapping[str, Any]) -> str:
+    time = _format_time(row["data_at"])
+    return f"recovery point {row['point']} ({time})" if row["point"] else f"its state at {time}"
+
+
+def _format_time(time: str) -> str:
+    return f"{time[:19].replace('T', ' ')} UTC"
+
+
+def _print_warnings(row: Mapping[str, Any]) -> None:
+    for warning in row["warnings"]:
+        warn(escape_controls(warning))
+
+
+def _show(session: Session, row: Mapping[str, Any], *lines: str) -> None:
+    if session.output == "table":
+        click.echo("\n".join(map(escape_controls, lines)))
+    else:
+        show(session.output, row)

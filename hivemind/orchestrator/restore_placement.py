@@ -1,0 +1,149 @@
+"""Chooses the nodes for the volumes of a restore: where their data is now, or else where their apps would run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from consensus.apply import volume_group
+from consensus.apply.draft import Draft
+from consensus.apply.naming import as_written
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.restore import Restore, VolumeRestore
+from consensus.model.stack_contents import StackContents
+from consensus.model.volume import Volume
+from consensus.queries.copy_records import is_away, list_live_copies
+from consensus.queries.restores import find_volume, find_volume_key, has_data, list_restores
+from consensus.queries.volume_groups import can_have_pool, find_policy, is_in_pool, make_default_policy, map_companions
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+from hivemind.orchestrator.dry_run import place_replicas
+
+
+class NoPlace(Exception):
+    """`is_temporary`: whether waiting for the nodes may help."""
+
+    def __init__(self, message: str, *, is_temporary: bool = False) -> None:
+        super().__init__(message)
+        self.is_temporary = is_temporary
+
+
+def place_volumes(state: State, row: Restore) -> tuple[VolumeRestore, ...]:
+    """Return the volumes with their nodes. Those that are mounted together get the same one. Raises NoPlace."""
+    wanted = _read_present(state, row.stack) if row.contents is None else row.contents.objects
+    specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
+    mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slots(wanted, spec)]
+    groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_companions(mounted))
+    nodes = {group: _find_home(state, row, group) for group in (groups[each.name] for each in row.volumes)}
+    if not all(nodes.values()):
+        _schedule(state, wanted, specs, nodes)
+    placed = []
+    for each in row.volumes:
+        group = groups[each.name]
+        wants_pool = any(_wants_pool(state, wanted, name) for name in group)
+        node_id = nodes[group] or _choose_any(state, wanted, group)
+        if wants_pool and node_id not in state.storage_pools:
+            raise NoPlace(f"node {node_id} has not reported whether it supports a storage pool", is_temporary=True)
+        wants_pool |= each.source == "snapshot" and is_in_pool(state, each.origin)
+        placed.append(replace(each, node_id=node_id, pooled=wants_pool and can_have_pool(state, node_id)))
+    return tuple(placed)
+
+
+def _read_present(state: State, stack: str) -> StackContents:
+    apps = list_keys(state, "apps", stack)
+    return StackContents(
+        namespace=stack,
+        apps={short(key): as_written(state, state.apps[key].spec) for key in apps},
+        jobs={short(key): as_written(state, state.jobs[key].spec) for key in list_keys(state, "jobs", stack)},
+        volumes={short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)},
+        anonymous_volumes={short(key): state.app_volumes[key].slots for key in apps if key in state.app_volumes},
+    )
+
+
+def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, frozenset[str]]]:
+    """Yield the local volumes that each replica mounts. A stopped app has the slots of its volumes."""
+    anonymous = wanted.anonymous_volumes.get(spec.name, {})
+    own = (name for mount in spec.all_volumes if mount.per_replica for name in wanted.volumes if mount.may_mean(name))
+    numbers = (*anonymous, *(name.rpartition("-")[2] for name in own))
+    for slot in sorted({1, *(int(each) for each in numbers if each.isdecimal())}):
+        names = [mount.of_slot(slot).name for mount in spec.all_volumes]
+        if (found := anonymous.get(str(slot))) is not None:
+            names += (short(mount.volume) for mount in found.used)
+        yield slot, frozenset(name for name in names if name in wanted.volumes and wanted.volumes[name].type == "local")
+
+
+def _find_home(state: State, row: Restore, group: frozenset[str]) -> str:
+    """Return the node that existing data dictates or suggests; "" if there is none."""
+    required, preferred = dict[str, str](), ""
+    for name in sorted(group):
+        new, volume = row.find_volume(name), find_volume(state, row.stack, name)
+        if new is not None and new.source == "snapshot":
+            if not has_data(state, origin := state.volumes.get(new.origin)) or origin is None:
+                raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
+            required[str(origin.node_id)] = name
+        elif volume is not None and volume.node_id is not None and not is_away(state, volume.node_id):
+            if new is None and has_data(state, volume):
+                required[volume.node_id] = name
+            elif has_data(state, volume):
+                preferred = preferred or volume.node_id
+    if len(required) > 1:
+        places = " and ".join(f"{name} on node {node_id}" for node_id, name in required.items())
+        raise NoPlace(f"volumes that are mounted together have their data on different nodes: {places}")
+    return next(iter(required), preferred)
+
+
+def _schedule(state: State, wanted: StackContents, specs: list[AppSpec], nodes: dict[frozenset[str], str]) -> None:
+    """Fill in `nodes` by deploying one app after the other to a draft of the state."""
+    draft, stack = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1)), wanted.namespace
+    for row in list_restores(state, stack):
+        draft.delete(Restore, row.id)
+    for name, policy in wanted.volume_policies.items():
+        draft.put(replace(policy, volume=find_volume_key(state, stack, name)))
+    for name, volume in wanted.volumes.items():
+        if find_volume(state, stack, name) is None:
+            draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
+    for group, node_id in nodes.items():
+        _bind(draft, stack, group, node_id)
+    for spec in specs:
+        slots = [names for _, names in _list_slots(wanted, spec) if names]
+        chosen = place_replicas(draft, _strip(spec, len(slots))) if slots else []
+        for names, node_id in zip(slots, chosen, strict=False):
+            for group in (group for group in nodes if node_id and not nodes[group] and names & group):
+                nodes[group] = node_id
+                _bind(draft, stack, group, node_id)
+
+
+def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None:
+    for name in sorted(group):
+        key = find_volume_key(draft.state, stack, name)
+        volume_group.leave_group(draft, key)
+        for copy in list_live_copies(draft.state, key):
+            draft.delete(type(copy), copy.id)
+        known = draft.state.volumes.get(key) or Volume(name=key, namespace=stack, created_at_s=0.0)
+        draft.put(replace(known, node_id=node_id or None))
+
+
+def _strip(spec: AppSpec, replicas: int) -> AppSpec:
+    """Return the spec without what does not exist before the swap, and has no effect on its node."""
+    spec = replace(spec, replicas=replicas, autoscale=None, secrets=[], configs=[], routes=[], depends_on=[])
+    return spec.with_sides(lambda side: replace(side, secrets=[], configs=[]))
+
+
+def _choose_any(state: State, wanted: StackContents, group: frozenset[str]) -> str:
+    """Data is restored even if no app mounts it, or its app fits nowhere."""
+    tenant = state.find_node_tenant(wanted.namespace)
+    former = {wanted.volumes[name].node_id for name in group if name in wanted.volumes}
+    fitting = [node.id for node in state.nodes.values() if node.schedulable and node.belongs_to(tenant)]
+    if not fitting:
+        raise NoPlace(f"no node is available for volume {min(group)}", is_temporary=True)
+    return min(fitting, key=lambda node_id: (node_id not in former, not can_have_pool(state, node_id), node_id))
+
+
+def _wants_pool(state: State, wanted: StackContents, name: str) -> bool:
+    volume = find_volume(state, wanted.namespace, name)
+    if volume is not None and (volume.node_id is not None or volume.name in state.volume_policies):
+        return is_in_pool(state, volume.name) or find_policy(state, volume.name).needs_pool
+    return (wanted.volume_policies.get(name) or make_default_policy(state, name)).needs_pool

@@ -1,0 +1,107 @@
+"""Decides the next step of a restore. `hivemind.api_server.restore_driver` executes it."""
+
+from __future__ import annotations
+
+import enum
+import math
+
+from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
+from consensus.model.restore import Restore, RestoreStatus
+from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.restore_progress import observe_restore
+from consensus.queries.restores import list_running_tasks, map_missing_images
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.undo import get_undo_s
+from consensus.store.state import State
+from hivemind.orchestrator.restore_placement import NoPlace, place_volumes
+from hivemind.orchestrator.stack_deploys import Wait, record_failures
+
+NODE_PATIENCE_S = 600.0
+"""How long a restore waits for a node, which may be rebooting."""
+STOPPED_PATIENCE_S = 120.0
+"""The same while the stack is stopped, and could run on its current data."""
+STOP_LIMIT_S = 900.0
+CLOSED_LIMIT_S = 120.0
+"""Domains open after this time even if a service is still starting: it may need them itself, as for single sign-on."""
+
+
+class Step(enum.Enum):
+    LOAD_IMAGES = enum.auto()
+    STOP = enum.auto()
+    SWAP = enum.auto()
+
+
+Decision = Step | PlaceRestore | AdvanceRestore | ReleaseRestore | Wait
+
+
+def decide(state: State, row: Restore, now_s: float) -> Decision:
+    """Return the next step of a restore that is open, or can be undone."""
+    if row.finished_at_s is not None:
+        end_s = math.inf if row.lacks_data or row.previous is None else row.finished_at_s + get_undo_s(state)
+        return Wait(end_s) if now_s < end_s else ReleaseRestore(row.id)
+    if row.status is not RestoreStatus.STARTING and (waiting := _await_nodes(state, row, now_s)) is not None:
+        return waiting
+    if row.status is RestoreStatus.FETCHING:
+        return _decide_fetching(state, row, now_s)
+    if row.status is RestoreStatus.STOPPING:
+        if not (running := list_running_tasks(state, row)):
+            return Step.SWAP
+        return _fail_at(row, now_s, row.step_at_s + STOP_LIMIT_S, f"container {running[0].id} did not stop")
+    return Wait() if state.is_suspended(row.stack) else _decide_started(state, row, now_s)
+
+
+def fail(row: Restore, reason: str) -> AdvanceRestore:
+    return AdvanceRestore(row.id, row.version, RestoreStatus.FAILED, reason)
+
+
+def _fail_at(row: Restore, now_s: float, due_s: float, reason: str) -> AdvanceRestore | Wait:
+    return Wait(due_s) if now_s < due_s else fail(row, reason)
+
+
+def _await_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | Wait | None:
+    for each in row.volumes:
+        if not each.node_id or not is_away(state, each.node_id) or (row.is_swapped and not each.awaits_load):
+            continue
+        if not is_member(state, each.node_id):
+            return fail(row, f"node {each.node_id}, to which volume {each.name} was being restored, was removed")
+        is_stopped = row.status is RestoreStatus.STOPPING and not row.lacks_data
+        due_s = state.nodes[each.node_id].status_since_s + (STOPPED_PATIENCE_S if is_stopped else NODE_PATIENCE_S)
+        return _fail_at(
+            row, now_s, due_s, f"node {each.node_id}, to which volume {each.name} was being restored, is lost"
+        )
+    return None
+
+
+def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
+    # Images come first, because a database's WAL is replayed by its own image.
+    if map_missing_images(state, row):
+        return Step.LOAD_IMAGES
+    if not all(each.node_id for each in row.volumes):
+        try:
+            return PlaceRestore(row.id, row.version, place_volumes(state, row))
+        except NoPlace as error:
+            # The nodes of a restored cluster have yet to start.
+            patience_s = math.inf if row.kind == "cluster" else STOPPED_PATIENCE_S
+            return _fail_at(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
+    return Step.STOP if all(each.is_fetched for each in row.volumes) else Wait()
+
+
+def _decide_started(state: State, row: Restore, now_s: float) -> Decision:
+    for each in (each for each in row.volumes if each.awaits_load):
+        app = find_row(state, "apps", row.stack, each.app)
+        if app is None or not (app.spec.replicas or app.spec.is_global):
+            return fail(row, f"the dump of volume {each.name} needs the app {each.app}, which is stopped or deleted")
+    services = observe_restore(state, row, now_s)
+    if failures := record_failures(state, [each for each in services if each.state == "failed"]):
+        message = "; ".join(each.message for each in failures)
+        # `failures` means that the data is complete.
+        return AdvanceRestore(
+            row.id, row.version, RestoreStatus.FAILED, message, () if row.lacks_data else tuple(failures)
+        )
+    due_s = [each.due_at_s for each in services if each.state == "waiting"]
+    if row.status is RestoreStatus.LOADING:
+        return Wait(min(due_s, default=math.inf))
+    if not due_s:
+        return AdvanceRestore(row.id, row.version, RestoreStatus.SUCCEEDED)
+    opens_at_s = math.inf if row.opens_early else row.step_at_s + CLOSED_LIMIT_S
+    return Wait(min(opens_at_s, *due_s)) if now_s < opens_at_s else AdvanceRestore(row.id, row.version, row.status)

@@ -1,0 +1,5 @@
+"""This node's part in the restores of stacks. See `consensus.model.restore`.
+
+node     follows the state, retries, and reports
+fetch    fills the new copy of a volume, and loads a dump after the swap
+"""

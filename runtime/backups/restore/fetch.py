@@ -1,0 +1,171 @@
+"""Fills the new copy of a restored volume, and loads a dump into its database after the swap."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import IO, cast
+
+import msgspec
+import trio
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup import Dump
+from consensus.model.copy_record import is_pooled
+from consensus.model.quantity import size_text
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.restore import Restore, VolumeRestore
+from consensus.model.task import TaskState
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.databases import list_volume_databases
+from consensus.queries.dumps import list_replicas
+from consensus.queries.restores import find_volume_key
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.repository import Repository
+from runtime.engine.base import VolumeState
+from runtime.node import disks
+from runtime.volumes.backups.dump_format import unpack_dump
+from runtime.volumes.backups.dump_restores import survey_dump
+from runtime.volumes.backups.dumps import DumpCommands, StderrTail
+from runtime.volumes.data import VolumeData
+from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.provider import VolumeProvider
+from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
+from runtime.volumes.thread_streams import ThreadReader, in_turn
+
+ReplayWal = Callable[[Repository, RecoveryPoint, str, AppSpec, str], Awaitable[tuple[float, list[str]]]]
+"""(repository, point, volume, database, engine name) → the Unix time that the copy has reached, or 0; and warnings."""
+
+
+@dataclass(eq=False)
+class Tally:
+    """The progress and the results of one fetch."""
+
+    fetched_bytes: int = 0
+    until_s: float = 0.0
+    warnings: list[str] = field(default_factory=list)
+
+    def add(self, size_bytes: int) -> None:
+        self.fetched_bytes += size_bytes
+
+
+class Fetcher:
+    """All methods raise VolumeError, StoreError and NoSuchPoint."""
+
+    def __init__(
+        self,
+        provider: VolumeProvider,
+        data: VolumeData,
+        dumps: DumpCommands,
+        repositories: Repositories,
+        replay_wal: ReplayWal | None = None,
+    ) -> None:
+        self._provider = provider
+        self._data = data
+        self._dumps = dumps
+        self._repositories = repositories
+        self._replay_wal = replay_wal
+        self._promised_bytes: dict[Tally, int] = {}
+
+    def _find_key(self, row: Restore, volume: VolumeRestore) -> str:
+        return find_volume_key(self._provider.state(), row.stack, volume.name)
+
+    def name_copy(self, row: Restore, volume: VolumeRestore) -> str:
+        return self._provider.new_name(self._find_key(row, volume), pooled=volume.pooled)
+
+    async def fetch(self, row: Restore, volume: VolumeRestore, engine_name: str, tally: Tally) -> None:
+        """Create and fill the copy `engine_name`. For a dump it stays empty, and the dump is only checked."""
+        origin = volume.origin if volume.source == "snapshot" else ""
+        try:
+            async with self._data.staging(self._find_key(row, volume), engine_name, origin) as (copy, is_filled):
+                with disk_errors(volume.name):
+                    if origin and not is_filled:
+                        self._claim_space(copy, (await self._data.usage(origin)).size_bytes, tally)
+                        await self._data.copy_files(origin, copy)
+                    elif volume.source in ("archive", "dump"):
+                        await self._download(row, volume, copy, tally)
+        finally:
+            self._promised_bytes.pop(tally, None)
+
+    async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: Tally) -> None:
+        repository, point, entry = await self._find_entry(row, volume)
+        if entry.dump:
+            self._claim_space(copy, (await _survey(repository, point, entry))[0], tally)
+            return
+        self._claim_space(copy, entry.data.size_bytes, tally)
+        await repository.restore_files(point, entry, Path(copy.path), tally.add)
+        if self._replay_wal and volume.replays_wal and (spec := self._find_database(row, volume)) is not None:
+            tally.until_s, tally.warnings = await self._replay_wal(repository, point, volume.name, spec, copy.name)
+
+    def _claim_space(self, copy: VolumeState, size_bytes: int, tally: Tally) -> None:
+        """Refuse data that would fill the disk under the running apps. Concurrent fetches count, too."""
+        pool = self._provider.pool
+        # A directory with a quota reports that quota instead of its disk.
+        disk = pool.measure() if pool is not None and is_pooled(copy.name) else disks.measure(Path(copy.path).parent)
+        others = sum(max(0, size - each.fetched_bytes) for each, size in self._promised_bytes.items())
+        if disks.Disk(disk.total, disk.free - others - size_bytes).room < 1:
+            raise VolumeStorageFull(
+                f"the restore needs {size_text(size_bytes + others)} and a reserve in addition to the current data,"
+                f" and node {self._provider.node_id} has {disk}"
+            )
+        self._promised_bytes[tally] = size_bytes
+
+    def _find_database(self, row: Restore, volume: VolumeRestore) -> AppSpec | None:
+        if row.contents is None:
+            state = self._provider.state()
+            return next(
+                (state.apps[db.app].spec for db in list_volume_databases(state, self._find_key(row, volume))), None
+            )
+        wanted = row.contents.objects
+        return next(
+            (wanted.apps.get(app) for app, data in wanted.databases.items() if data.volume == volume.name), None
+        )
+
+    async def _find_entry(self, row: Restore, volume: VolumeRestore) -> tuple[Repository, RecoveryPoint, VolumeEntry]:
+        repository = self._repositories.open(row.source.access)
+        await repository.check()
+        point = await repository.find_point(row.source.stack, row.source.point, row.source.incarnation)
+        entry = next((each for each in point.volumes if each.name == volume.name), None)
+        if entry is None or bool(entry.dump) != (volume.source == "dump"):
+            raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
+        return repository, point, entry
+
+    def can_load(self, row: Restore, volume: VolumeRestore) -> bool:
+        tasks = list_replicas(self._provider.state(), self._find_key(row, volume), volume.app)
+        return any(task.status.state is TaskState.RUNNING for task in tasks)
+
+    async def load(self, row: Restore, volume: VolumeRestore) -> list[str]:
+        """Load the dump, in place of whatever an interrupted load has left. Returns warnings."""
+        repository, point, entry = await self._find_entry(row, volume)
+        key, stderr = self._find_key(row, volume), StderrTail()
+        with self._dumps.reserve(key), disk_errors(volume.name):
+            size_bytes, variables = await _survey(repository, point, entry)
+            task = await self._dumps.find_replica(key, volume.app)
+            live = find_live_copy(self._provider.state(), key, self._provider.node_id)
+            if live is None or live.engine_name != volume.engine_name:
+                raise VolumeNotHere("the volume got other data during the restore")
+            try:
+                await self._dumps.call_preset(entry.dump, "prepare", task, stderr, variables)
+                async with (
+                    repository.read_volume(point, entry) as pieces,
+                    aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output,
+                ):
+                    await self._dumps.load(_parse_preset(entry), task, output, size_bytes, stderr)
+            except DumpFailed as error:
+                raise DumpFailed(stderr.explain(f"{volume.app} did not load the dump: {error}")) from error
+        return [f"volume {volume.name}: {each}" for each in stderr.warnings]
+
+
+def _parse_preset(entry: VolumeEntry) -> Dump:
+    try:
+        return msgspec.convert({"preset": entry.dump}, Dump)
+    except msgspec.ValidationError:
+        raise RepositoryDamaged(f"this version cannot load a dump of type {entry.dump!r:.40}") from None
+
+
+async def _survey(repository: Repository, point: RecoveryPoint, entry: VolumeEntry) -> tuple[int, dict[str, str]]:
+    async with repository.read_volume(point, entry) as pieces:
+        return await trio.to_thread.run_sync(survey_dump, _parse_preset(entry), cast(IO[bytes], ThreadReader(pieces)))

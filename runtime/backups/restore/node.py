@@ -1,0 +1,145 @@
+"""Works on the volumes that restores have placed on this node. After a restart, unfinished volumes begin again."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
+
+import structlog
+import trio
+
+from consensus.commands import BeginFetch, ReportFetch
+from consensus.model.recovery_point import NoSuchPoint
+from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
+from consensus.outcomes import Refusal
+from consensus.queries.restores import list_open_restores
+from consensus.replica.attempts import insist, try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.restore.fetch import Fetcher, Tally
+from runtime.supervision.containment import contain
+from runtime.supervision.workers import Work, Workers
+from runtime.volumes.backups.slots import Slots
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import DumpFailed, VolumeBusy, VolumeError, VolumeUnreachable
+
+log = structlog.get_logger()
+
+MOST_FAILURES, MOST_FAILURES_WHEN_LOST = 3, 30
+"""Of a step whose error may pass. A restored cluster has nothing else to run on, so it tries for about half an hour."""
+MOST_INTERRUPTIONS = 10
+"""A restore that keeps killing the daemon, as by its memory use, must end."""
+_LONGEST_PAUSE_S = 60.0
+_SLOT_PATIENCE_S = 5.0
+_PROGRESS_S = 3.0
+_LONGEST_PROBLEM = 2000
+
+
+class NodeRestores:
+    def __init__(
+        self,
+        node_id: str,
+        fsm: StateMachine,
+        proposer: Proposer,
+        fetcher: Fetcher,
+        slots: Slots,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._node_id = node_id
+        self._fsm = fsm
+        self._proposer = proposer
+        self._fetcher = fetcher
+        self._slots = slots
+        self._caught_up = caught_up
+
+    async def run(self) -> None:
+        await self._caught_up()
+        async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
+            while True:
+                workers.update(self._map_work())
+                await self._fsm.wait_for_change(restores=self._fsm.state.restores)
+
+    def _map_work(self) -> dict[Hashable, tuple[str, Work]]:
+        return {
+            (row.id, row.created_at_s, each.name, each.is_fetched): (
+                f"restore {row.id}",
+                partial(self._work, row, each),
+            )
+            for row in list_open_restores(self._fsm.state)
+            for each in row.volumes
+            if each.node_id == self._node_id
+            if not each.is_fetched or (row.status is RestoreStatus.LOADING and each.awaits_load)
+        }
+
+    def _refresh(self, row: Restore, volume: VolumeRestore) -> VolumeRestore:
+        return self._fsm.state.restores.get(row.id, row).find_volume(volume.name) or volume
+
+    async def _work(self, row: Restore, volume: VolumeRestore) -> None:
+        step, most = (
+            self._load if volume.is_fetched else self._fetch,
+            MOST_FAILURES_WHEN_LOST if row.kind == "cluster" else MOST_FAILURES,
+        )
+        is_hopeless = not volume.is_fetched and volume.attempts >= most + MOST_INTERRUPTIONS
+        problem = f"the daemon of node {self._node_id} was restarted during too many attempts"
+        for failures in range(0 if is_hopeless else most):
+            await trio.sleep(min(_LONGEST_PAUSE_S, 3.0**failures - 1))
+            try:
+                await insist(self._proposer, await step(row, self._refresh(row, volume)))
+                return
+            except (VolumeError, StoreError, NoSuchPoint) as error:
+                log.warning("restore_attempt_failed", restore=row.id, volume=volume.name, reason=str(error))
+                problem = str(error)
+                if not _may_pass(error, failures + 1):
+                    break
+            except Exception as error:
+                # The stack may be stopped, and only the end of the restore starts it again.
+                contain(f"restore {row.id}", error)
+                problem = f"unexpected error: {error!r}"
+                break
+        engine_name = self._refresh(row, volume).engine_name
+        await insist(self._proposer, ReportFetch(row.id, volume.name, engine_name, problem=problem[:_LONGEST_PROBLEM]))
+
+    async def _fetch(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
+        async with self._slots.take(_SLOT_PATIENCE_S):
+            engine_name, tally = self._fetcher.name_copy(row, volume), Tally()
+            outcome = await insist(self._proposer, BeginFetch(row.id, volume.name, volume.attempts + 1, engine_name))
+            if isinstance(outcome, Refusal):
+                raise VolumeBusy(outcome.message)
+            report = partial(ReportFetch, row.id, volume.name, engine_name)
+
+            async def report_progress() -> None:
+                reported_bytes = 0
+                while True:
+                    await trio.sleep(_PROGRESS_S)
+                    if tally.fetched_bytes != reported_bytes:
+                        reported_bytes = tally.fetched_bytes
+                        await try_command(self._proposer, report(fetched_bytes=reported_bytes))
+
+            failure: Exception | None = None
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(report_progress)
+                try:
+                    await self._fetcher.fetch(row, volume, engine_name, tally)
+                except Exception as error:
+                    # Raised below: the nursery would wrap it into an exception group.
+                    failure = error
+                nursery.cancel_scope.cancel()
+            if failure is not None:
+                raise failure
+        return report(is_fetched=True, until_s=tally.until_s, warnings=tuple(tally.warnings))
+
+    async def _load(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
+        # The leader fails the restore if the database does not start.
+        await self._fsm.watch.wait_until(lambda: self._fetcher.can_load(row, volume))
+        async with self._slots.take(_SLOT_PATIENCE_S):
+            warnings = await self._fetcher.load(row, volume)
+        return ReportFetch(row.id, volume.name, volume.engine_name, is_loaded=True, warnings=tuple(warnings))
+
+
+def _may_pass(error: Exception, failures: int) -> bool:
+    if isinstance(error, DumpFailed):
+        # The database may have restarted during the load.
+        return failures < MOST_FAILURES
+    return isinstance(error, StoreError | VolumeBusy | VolumeUnreachable) and not isinstance(error, RepositoryDamaged)
