@@ -10,7 +10,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSpec
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.queries.databases import list_archiving_schedules, list_volume_databases
+from consensus.queries.databases import list_readable_archives, list_volume_databases
 from consensus.queries.recovery import format_archive_restore, mention_archive
 from runtime.databases.services import RANGES
 from runtime.volumes.backups.names import parse_name
@@ -31,7 +31,7 @@ async def describe_archive_reach(call: Call, volume: Volume, spec: BackupSpec, b
     database = next(iter(list_volume_databases(state, volume.name)), None)
     if name is None or spec.volume != volume.name or database is None or database.data is None:
         return ""
-    if not list_archiving_schedules(state, database.data):
+    if not list_readable_archives(state, database.data):
         return ""
     found = None
     with trio.move_on_after(_LISTING_S):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 
 import trio
 from msgspec import Struct
@@ -19,12 +20,15 @@ from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_poin
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
 from consensus.model.backup_policy import OFF, StackBackupSettings
 from consensus.model.namespace import NAME_PATTERN, Name, short
+from consensus.model.recovery_point import PointRetention
 from consensus.queries import stack_backups
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.rights.access import Access
 from consensus.store import lookups
 from consensus.store.tables import list_keys
 from runtime.backups.capture.services import PROGRESS, Progress, Step
+from runtime.backups.repository.repository import Repository
+from runtime.databases.repository_archive import remove_stack_wal
 from runtime.volumes.results import VolumeError
 
 
@@ -159,7 +163,17 @@ async def delete_recovery_point(call: Call) -> Response:
             raise NotFound(f"stack {stack} has no recovery point {wanted[:80]!r}")
         await call.propose(ForgetRecoveryPoint(stack, point.id))
         await repository.remove_point(point)
+        await _free_deleted_stack(call, repository, stack)
     return Response(Message(name=point.id, message="Recovery point deleted"))
+
+
+async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> None:
+    """The next backup of a stack frees the data of deleted points, but a deleted stack has no next backup."""
+    if stack_backups.list_workloads(call.state, stack) or get_stack_backup(call.state, stack).running is not None:
+        return
+    await repository.prune(stack, PointRetention(last=sys.maxsize), before_s=call.now_s)
+    if not (await repository.list_points(stack, repository.incarnation)).points:
+        await remove_stack_wal(repository, stack)
 
 
 _STACK = "/backups/stacks/{stack_name}"

@@ -24,6 +24,7 @@ from consensus.apply.naming import as_written
 from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
+from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.container import image_problems
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, ServerImage, guess_major
 from consensus.model.health_check import HealthCheck
@@ -32,7 +33,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Name, in_command, short
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_absent, find_live_copy
-from consensus.queries.databases import apply_server_image, explain_upgrading, list_archiving_schedules
+from consensus.queries.databases import apply_server_image, explain_upgrading, list_readable_archives
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.queries.undo import describe_keeping
 from consensus.rights.access import Access, Need
@@ -173,10 +174,10 @@ def _find_database(call: Call) -> tuple[Database, DataFacts]:
 
 def _choose_reader(call: Call, database: Database, data: DataFacts, requested: str | None = None) -> str:
     """Return the node that reads the archives. Raises Conflict if there are none."""
-    if not list_archiving_schedules(call.state, data):
+    if not list_readable_archives(call.state, data):
         raise Conflict(
             f"database {short(database.app)!r} has no archive, because volume {short(data.volume)!r} has no backup"
-            " schedule of its files: see `hivemind help postgres-recovery`"
+            " schedule of its files, and `hivemind backup init` has not run: see `hivemind help postgres-recovery`"
         )
     return choose_data_node(call, call.state.volumes[data.volume], requested)
 
@@ -185,7 +186,7 @@ async def list_restore_ranges(call: Call) -> Response:
     """List the times to which a database can be restored."""
     database, data = _find_database(call)
     ranges, problems = [], []
-    if list_archiving_schedules(call.state, data):
+    if list_readable_archives(call.state, data):
         found = await call.deps.nodes.call(_choose_reader(call, database, data), RANGES, database.app)
         problems = [f"schedule {short(name)}: {problem}" for name, problem in found.problems.items()]
         ranges = [
@@ -224,7 +225,9 @@ async def restore_database(call: Call) -> Response:
         short(database.app) if body.replace else body.new_name or f"{short(database.app)[: _LONGEST_NAME - 9]}-restored"
     )
     volume = data.volume if body.replace else await _prepare_beside(call, spec, name)
-    schedule = "" if body.schedule is None else find_schedule(call, body.schedule).name
+    schedule = ""
+    if body.schedule is not None:
+        schedule = POLICY_ARCHIVE if short(body.schedule) == POLICY_ARCHIVE else find_schedule(call, body.schedule).name
     request = RestoreRequest(
         app=database.app,
         at_s=at_s,

@@ -12,7 +12,7 @@ from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
 from consensus.model.namespace import in_command, short
 from consensus.model.task import TaskState
 from consensus.queries.copy_records import is_away
-from consensus.queries.databases import find_confirmer, find_present_data, find_stream, list_archiving_schedules
+from consensus.queries.databases import find_confirmer, find_present_data, find_stream, list_archives
 from consensus.queries.endings import is_stopped
 from consensus.queries.volume_groups import count_copies
 from consensus.store.state import State
@@ -108,8 +108,8 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
         lag_bytes=None if status is None else status.lag_bytes,
         message=message,
         archives=[
-            _make_archive(schedule.name, None if status is None else status.archives.get(schedule.name))
-            for schedule in ([] if data is None else list_archiving_schedules(state, data))
+            _make_archive(schedule, None if status is None else status.archives.get(schedule))
+            for schedule in ([] if data is None else list_archives(state, data))
         ],
         upgrade=None if database.upgrade is None else _make_upgrade(database.upgrade),
     )

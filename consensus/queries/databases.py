@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
+from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_major
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
@@ -14,6 +15,7 @@ from consensus.model.server_options import forbids_slots, read_options
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.stack_backups import archives_wal
 from consensus.queries.volume_groups import count_copies, find_group, list_group_tasks
 from consensus.store import lookups
 from consensus.store.state import State
@@ -111,6 +113,18 @@ def list_archiving_schedules(state: State, data: DataFacts) -> list[BackupSchedu
     return [each for each in state.list_backup_schedules(data.volume) if each.spec.dump is None]
 
 
+def list_archives(state: State, data: DataFacts) -> list[str]:
+    """Return where a database's WAL goes: the keys of schedules, and POLICY_ARCHIVE for the repository."""
+    names = [each.name for each in list_archiving_schedules(state, data)]
+    return [*names, POLICY_ARCHIVE] if archives_wal(state, data.volume) else names
+
+
+def list_readable_archives(state: State, data: DataFacts) -> list[str]:
+    """Return `list_archives`, with the repository also while it gets no WAL."""
+    names = [each.name for each in list_archiving_schedules(state, data)]
+    return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
+
+
 def find_present_data(state: State, database: Database) -> DataFacts | None:
     """Return the facts about the database's data, unless the volume has got other data since."""
     data = database.data
@@ -161,7 +175,7 @@ def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
     """Return why the spec's server would refuse to start with the replication slots in its data; "" if it would not."""
     database = state.databases.get(spec.name)
     data = None if database is None else find_present_data(state, database)
-    if data is None or not (count_copies(state, data.volume) > 1 or list_archiving_schedules(state, data)):
+    if data is None or not (count_copies(state, data.volume) > 1 or list_archives(state, data)):
         return ""
     # A server that has such an option already has no slots.
     if _find_slotless_option(state.apps[spec.name].spec) or not (option := _find_slotless_option(spec)):

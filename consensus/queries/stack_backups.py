@@ -13,7 +13,8 @@ from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
 from consensus.queries.restores import find_newest_restore
-from consensus.queries.stack_deploys import find_open_deploy
+from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy
+from consensus.queries.volume_groups import is_in_pool
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -80,6 +81,14 @@ def get_schedule(state: State, stack: str) -> str:
     return OFF if policy is None else get_stack_backup(state, stack).settings.schedule or policy.settings.schedule
 
 
+def archives_wal(state: State, volume: str) -> bool:
+    """Return whether a managed database on this volume sends its WAL to the repository."""
+    row = state.volumes.get(volume)
+    if row is None or explain_suspension(state) or get_schedule(state, row.namespace) == OFF:
+        return False
+    return is_covered(state, row.namespace) and not is_excluded(state, row) and is_in_pool(state, volume)
+
+
 def is_removed(state: State, stack: str) -> bool:
     """Return whether only the volumes of a stack are left. New points would displace those that can start it again."""
     good = get_stack_backup(state, stack).last_good
@@ -100,8 +109,12 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
     scheduled_s = next_due_s(schedule, policy.settings.time_zone, last.ended_at_s)
     if not last.report.is_stored:
         return min(scheduled_s, last.ended_at_s + min(_RETRY_MOST_S, _RETRY_FIRST_S * 2.0 ** min(row.failures - 1, 10)))
-    new = (each for each in volumes if not row.failures and find_last_point(state, each) is None)
-    return min([scheduled_s, *(max(each.created_at_s, last.ended_at_s) + FIRST_DELAY_S for each in new)])
+    changes = [each.created_at_s for each in volumes if not row.failures and find_last_point(state, each) is None]
+    # A restore replays the newest WAL, which needs the code and the secrets of the newest deploy.
+    deploy = find_newest_deploy(state, stack) if list_keys(state, "databases", stack) else None
+    if deploy is not None and deploy.finished_at_s is not None and deploy.finished_at_s > last.started_at_s:
+        changes.append(deploy.finished_at_s)
+    return min([scheduled_s, *(max(at_s, last.ended_at_s) + FIRST_DELAY_S for at_s in changes)])
 
 
 def explain_suspension(state: State) -> str:

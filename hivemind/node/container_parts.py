@@ -31,6 +31,7 @@ from runtime.data_mounts.delivery import DataDelivery
 from runtime.data_mounts.memory_folder import folder_of_node
 from runtime.databases.helpers import Helpers
 from runtime.databases.node import NodeDatabases
+from runtime.databases.repository_archive import open_archive
 from runtime.databases.watch import WatchDeps
 from runtime.engine.cgroups import Cgroups
 from runtime.gateway.client import ContainerGateway
@@ -214,7 +215,7 @@ class ContainerParts:
             proposer=core.proposer,
             nodes=core.nodes,
             engine=core.engine,
-            backups=backups,
+            open_archive=lambda volume, name: open_archive(backups, self.repositories, fsm.state, volume, name),
             find_link=self.mirrors.find_link,
             is_unfenced=OverrideFile(config.data_dir).taken.exists,
             locate_volume=volume_data.locate,

@@ -18,6 +18,7 @@ fallback      withdraws that record, and releases the commits, while `confirmati
 commit_alerts the alerts about both; `waiters` measures for how long commits are blocked
 archiving     runs an archiver for each backup schedule, and raises their alerts
 archiver      sends the WAL to the target of a backup schedule
+repository_archive.py  the archive in the backup repository
 archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore
 verification  reads an archive back, and marks what is damaged
 survey        reads what all archives of a database have; `histories` is pure, and chooses among their histories

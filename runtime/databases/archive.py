@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import hashlib
 import io
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import AbstractAsyncContextManager
 
 import msgspec
 import trio
@@ -18,9 +19,9 @@ from runtime.volumes import browsing, sealing
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.names import BackupName, parse_name
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.results import PathRefused
+from runtime.volumes.results import PathRefused, StoredBackup
 
 MOST_CHUNK_BYTES = 8 << 20
 _FOLDER = "wal"
@@ -50,14 +51,27 @@ class WalArchive:
         self._store = backups.open_store(schedule.spec, folder=_FOLDER)
         self._passphrase = backups.find_passphrase(schedule.spec)
         self.is_encrypted = self._passphrase is not None
+        self._source = backups, schedule
+
+    def _open_store(self, owner: str) -> BackupStore:
+        """Return the folder with the objects of an owner."""
+        return self._store
+
+    async def _list_objects(self) -> list[StoredBackup]:
+        return await self._store.stored()
+
+    def read_backup(self, name: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Read a base backup as a compressed tar. Raises VolumeError."""
+        backups, schedule = self._source
+        return backups.read(schedule.name, name)
 
     async def prepare(self) -> None:
         """Make the target ready for writes."""
-        await self._store.clear([], lambda name: name.startswith(self.owner))
+        await self._open_store(self.owner).clear([], lambda name: name.startswith(self.owner))
 
     async def read_catalog(self) -> Catalog:
         # In this order, no base is listed without a backup that exists: the backup is stored first.
-        stored, backups = await self._store.stored(), await self.list_backups()
+        stored, backups = await self._list_objects(), await self.list_backups()
         entries = (entry for each in stored if (entry := parse_entry(each.name)) is not None)
         damaged = (damage.entry for each in stored if (damage := parse_damage(each.name)) is not None)
         return await trio.to_thread.run_sync(Catalog, entries, backups, damaged)
@@ -86,12 +100,12 @@ class WalArchive:
         async def pack() -> AsyncIterator[bytes]:
             yield await trio.to_thread.run_sync(_pack, data, key)
 
-        await self._store.write(entry.name, pack())
+        await self._open_store(self.owner).write(entry.name, pack())
 
     async def read(self, entry: Entry) -> bytes:
         key = await self._find_key(entry.history) if entry.history.key else None
         packed = bytearray()
-        async with self._store.read(entry.name) as pieces:
+        async with self._open_store(entry.history.owner).read(entry.name) as pieces:
             async for piece in pieces:
                 packed += piece
                 if len(packed) > 2 * MOST_CHUNK_BYTES:
@@ -121,10 +135,16 @@ class WalArchive:
         async def pack() -> AsyncIterator[bytes]:
             yield b""
 
-        await self._store.write(Damage(entry).name, pack())
+        await self._open_store(self.owner).write(Damage(entry).name, pack())
 
     async def remove(self, objects: Iterable[Entry | Damage]) -> None:
-        await self._store.remove_many(await trio.to_thread.run_sync(lambda: [each.name for each in objects]))
+        await self._open_store(self.owner).remove_many(
+            await trio.to_thread.run_sync(lambda: [each.name for each in objects])
+        )
+
+
+OpenArchive = Callable[[str, str], WalArchive]
+"""Takes a volume, and one of the names of `list_archives`. Raises StoreError."""
 
 
 def _pack(data: bytes, key: sealing.Key | None) -> bytes:

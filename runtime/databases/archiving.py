@@ -11,29 +11,30 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.commands import RenewCopy, ReportArchives, TriggerBackup
+from consensus.commands import RenewCopy, ReportArchives, RequestStackBackups, TriggerBackup
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import RECOVERY_ADVICE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
+from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import DataFacts
 from consensus.model.namespace import in_command, short
 from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import list_archiving_schedules
 from consensus.queries.owners import explain_stop
+from consensus.queries.stack_backups import archives_wal, get_stack_backup
 from consensus.queries.volume_groups import is_in_pool
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases import archiver
-from runtime.databases.archive import WalArchive
+from runtime.databases.archive import OpenArchive
 from runtime.databases.archiver import Archiver, ArchiverDeps
 from runtime.databases.catalog import BaseFacts
 from runtime.databases.server import Facts, Server
 from runtime.databases.services import ArchiveStatus
-from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeBusy
 
 LATE_S = 120.0
@@ -54,6 +55,23 @@ class _Progress(Struct):
     until_s: float | None = None
 
 
+class _Target(Struct, frozen=True, kw_only=True):
+    """A backup schedule, or the backup policy.
+
+    Attributes:
+        settings: those that its archiver depends on.
+        idle: why no WAL goes there; "" if it does.
+        is_running, failures: of its backups. `order` begins one, and so does the command line `command`.
+    """
+
+    settings: Hashable
+    idle: str = ""
+    is_running: bool
+    failures: int = 0
+    order: TriggerBackup | RequestStackBackups
+    command: str
+
+
 class Archiving:
     """Lasts as long as one run of the server's container.
 
@@ -71,7 +89,7 @@ class Archiving:
         node_id: str,
         fsm: StateMachine,
         proposer: Proposer,
-        backups: VolumeBackups,
+        open_archive: OpenArchive,
         get_problem: Callable[[], str],
     ) -> None:
         self.archivers: dict[str, Archiver] = {}
@@ -80,7 +98,7 @@ class Archiving:
         self._node_id = node_id
         self._fsm = fsm
         self._proposer = proposer
-        self._backups = backups
+        self._open_archive = open_archive
         self._get_problem = get_problem
         self._progress: dict[str, _Progress] = {}
         self._ordered_s: dict[str, float] = {}
@@ -91,10 +109,33 @@ class Archiving:
     def status(self) -> dict[str, ArchiveStatus]:
         return {name: self._describe_archive(name) for name in self._map_schedules()}
 
-    def _map_schedules(self) -> dict[str, BackupSchedule]:
+    def _map_schedules(self) -> dict[str, _Target]:
         state = self._fsm.state
         data = state.databases[self._app].data if self._app in state.databases else None
-        return {} if data is None else {each.name: each for each in list_archiving_schedules(state, data)}
+        if data is None:
+            return {}
+        stack, policy = self._spec.namespace, state.backup_policy
+        targets = {
+            each.name: _Target(
+                settings=(each.created_at_s, each.spec.target, each.spec.passphrase_sealed),
+                idle=self._explain_idle(each),
+                is_running=each.running is not None,
+                failures=each.failures,
+                order=TriggerBackup(each.name),
+                command=f"hivemind volume backup-schedule run {in_command(each.name, stack)}",
+            )
+            for each in list_archiving_schedules(state, data)
+        }
+        if policy is not None and archives_wal(state, data.volume):
+            row = get_stack_backup(state, stack)
+            # Without `failures`, because the leader repeats failed backups.
+            targets[POLICY_ARCHIVE] = _Target(
+                settings=(policy.created_at_s, policy.access),
+                is_running=row.is_requested or row.running is not None,
+                order=RequestStackBackups((stack,)),
+                command=f"hivemind backup run {stack}",
+            )
+        return targets
 
     def _explain_idle(self, schedule: BackupSchedule) -> str:
         """Return why no WAL goes to the target of a schedule; "" if it does."""
@@ -106,7 +147,7 @@ class Archiving:
 
     def _describe_archive(self, name: str) -> ArchiveStatus:
         schedule, now_s = self._map_schedules()[name], trio.current_time()
-        progress, idle = self._progress.setdefault(name, _Progress(now_s)), self._explain_idle(schedule)
+        progress, idle = self._progress.setdefault(name, _Progress(now_s)), schedule.idle
         if (running := self.archivers.get(name)) is None:
             status = ArchiveStatus(problem=idle or self._get_problem())
         elif problem := self._get_problem():
@@ -115,7 +156,7 @@ class Archiving:
         else:
             status, progress.since_s = running.status, max(progress.since_s, running.complete_s)
             progress.until_s = status.until_s or progress.until_s
-        awaits_base = status.until_s is None and not status.problem and schedule.running is not None
+        awaits_base = status.until_s is None and not status.problem and schedule.is_running
         if idle not in ("", _NO_POOL) or awaits_base:
             progress.since_s = now_s
             return status
@@ -123,20 +164,19 @@ class Archiving:
 
     def _select_archived(self) -> dict[str, Hashable]:
         """Return the schedules that get the WAL, each with the settings that its archiver depends on."""
-        schedules = (each for each in self._map_schedules().values() if not self._explain_idle(each))
-        return {each.name: (each.created_at_s, each.spec.target, each.spec.passphrase_sealed) for each in schedules}
+        return {name: each.settings for name, each in self._map_schedules().items() if not each.idle}
 
     async def keep_archivers(self, server: Server, data: DataFacts, describe_data: Callable[[], DataFacts]) -> None:
         """Run the archivers, and return when other ones are needed. They share the session, so they end with it."""
-        wanted, schedules = self._select_archived(), self._map_schedules()
+        wanted = self._select_archived()
         await server.drop_slots(archiver.SLOTS, kept=[archiver.name_slot(name) for name in wanted])
         try:
             async with trio.open_nursery() as nursery:
-                for name in wanted.keys() & schedules.keys():
+                for name in wanted:
                     if self._purposes.get(name) != (wanted[name], data.line):
                         self._purposes[name] = wanted[name], data.line
                         self._ordered_s.pop(name, None)
-                    deps = self._make_archiver_deps(schedules[name], server.facts, data)
+                    deps = self._make_archiver_deps(name, server.facts, data)
                     self.archivers[name] = Archiver(name, server, deps)
                     nursery.start_soon(self.archivers[name].run)
                 while wanted == self._select_archived() and data == describe_data():  # noqa: ASYNC110
@@ -145,7 +185,7 @@ class Archiving:
         finally:
             self.archivers = {}
 
-    def _make_archiver_deps(self, schedule: BackupSchedule, facts: Facts, data: DataFacts) -> ArchiverDeps:
+    def _make_archiver_deps(self, name: str, facts: Facts, data: DataFacts) -> ArchiverDeps:
         size_bytes = self._fsm.state.volumes[data.volume].size_bytes
         return ArchiverDeps(
             line=data.line,
@@ -158,20 +198,20 @@ class Archiving:
                 cluster="" if self._fsm.state.cluster is None else self._fsm.state.cluster.id,
                 node=self._node_id,
             ),
-            open_archive=partial(WalArchive, self._backups, schedule),
-            order_base=partial(self._order_base, schedule.name),
-            report_gap=partial(self._report_gap, schedule.name),
+            open_archive=partial(self._open_archive, data.volume, name),
+            order_base=partial(self._order_base, name),
+            report_gap=partial(self._report_gap, name),
             renew_line=partial(self._renew_line, data.volume),
             most_pending_bytes=math.inf if size_bytes is None else size_bytes / 4,
         )
 
     async def _order_base(self, name: str) -> None:
         schedules, now_s = self._map_schedules(), trio.current_time()
-        if name not in schedules or any(each.running is not None for each in schedules.values()):
+        if name not in schedules or any(each.is_running for each in schedules.values()):
             return
         # Each backup pushes an older one out, so only failures are repeated.
         is_due = name not in self._ordered_s or (schedules[name].failures and now_s - self._ordered_s[name] > _AGAIN_S)
-        if is_due and (await try_command(self._proposer, TriggerBackup(name))).is_accepted:
+        if is_due and (await try_command(self._proposer, schedules[name].order)).is_accepted:
             self._ordered_s[name] = now_s
 
     async def _renew_line(self, volume: str) -> None:
@@ -210,8 +250,7 @@ class Archiving:
             )
             await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)
         elif all(
-            _is_current(archive) or self._explain_idle(schedules[name]) not in ("", _NO_POOL)
-            for name, archive in status.items()
+            _is_current(archive) or schedules[name].idle not in ("", _NO_POOL) for name, archive in status.items()
         ):
             await self._match_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, "")
 
@@ -220,7 +259,7 @@ class Archiving:
         if archive.problem:
             return archive.problem
         if archive.until_s is None and running is not None and running.listing is not None:
-            command = f"hivemind volume backup-schedule run {in_command(name, self._spec.namespace)}"
+            command = self._map_schedules()[name].command
             return f"it has no base backup for them, which `{command}` makes"
         return "it does not respond, or is too slow for the WAL"
 

@@ -19,7 +19,6 @@ from consensus.replica.state_machine import Written
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.data_mounts.delivery import DataDelivery
-from runtime.databases.archive import WalArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.conversion import Converter
 from runtime.databases.helpers import Helpers
@@ -96,7 +95,7 @@ class NodeDatabases:
         converter = Converter(data, self._workbench, Rehearsals(deps.engine, self._workbench, volumes, delivery))
         self._upgrader = Upgrader(node_id, fsm, deps.proposer, deps.engine, data, store.pool, converter)
         self.receivers = Receivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
-        self._restorer = Restorer(lambda: fsm.state, deps.backups, data, self._workbench, self._find_archivers)
+        self._restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self._workbench, self._find_archivers)
         deps.nodes.serve(STATUS, self._report)
         deps.nodes.serve(RANGES, self._restorer.list_ranges)
         deps.nodes.serve(RESTORE, self._restore)
@@ -131,7 +130,7 @@ class NodeDatabases:
         for database in list_volume_databases(state, volume) if schedule.spec.dump is None else ():
             copy = find_live_copy(state, volume, self._node_id)
             await verify_archive(
-                WalArchive(self._deps.backups, schedule),
+                self._deps.open_archive(volume, schedule.name),
                 line=None if copy is None else copy.line,
                 check_backup=check_backup,
                 archiver=self._find_archivers(database.app).get(schedule.name),

@@ -19,9 +19,9 @@ from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import in_command, short
 from consensus.model.quantity import size_text
 from consensus.queries.copy_records import find_live_copy, is_away
-from consensus.queries.databases import apply_server_image, list_archiving_schedules, read_server_image
+from consensus.queries.databases import apply_server_image, list_readable_archives, read_server_image
 from consensus.store.state import State
-from runtime.databases.archive import ObjectDamaged
+from runtime.databases.archive import ObjectDamaged, OpenArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.catalog import BaseFacts, Chain, Chunk
 from runtime.databases.histories import SLACK_S, Choice, Span, choose_history
@@ -39,7 +39,6 @@ from runtime.databases.survey import (
 from runtime.databases.workbench import ROOT, Workbench, locate
 from runtime.node import disks
 from runtime.volumes.backups.store import StoreError
-from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.results import (
@@ -78,17 +77,16 @@ class Restorer:
     def __init__(
         self,
         get_state: Callable[[], State],
-        backups: VolumeBackups,
+        open_archive: OpenArchive,
         data: VolumeData,
         workbench: Workbench,
         find_archivers: Callable[[str], Mapping[str, Archiver]],
     ) -> None:
         self._get_state = get_state
-        self._backups = backups
         self._data = data
         self._workbench = workbench
         self._find_archivers = find_archivers
-        self._surveyor = Surveyor(backups)
+        self._surveyor = Surveyor(open_archive)
 
     def _find_data(self, app: str) -> DataFacts:
         database = self._get_state().databases.get(app)
@@ -101,7 +99,8 @@ class Restorer:
         volume = state.volumes[data.volume]
         live = find_live_copy(state, volume.name, volume.node_id)
         return await self._surveyor.survey(
-            [each for each in list_archiving_schedules(state, data) if schedule in ("", each.name)],
+            volume.name,
+            [name for name in list_readable_archives(state, data) if schedule in ("", name)],
             self._find_archivers(app),
             namespace=volume.namespace,
             line=None if live is None else live.line,
@@ -225,7 +224,7 @@ class Restorer:
         async with self._workbench.make_folder() as work, self._data.drafting(request.into, data.volume) as copy:
             timeline = await _fetch_wal(source, chunks, facts.segment_bytes, work / "wal")
             try:
-                async with self._backups.read(source.schedule, chain.backup) as pieces:
+                async with source.archive.read_backup(chain.backup) as pieces:
                     await self._data.unpack(request.into, copy, pieces)
             except ArchiveRefused as error:
                 raise _AttemptFailed(f"{chain.backup} is damaged: {error}", is_damage=True) from error

@@ -11,15 +11,13 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import in_command, short
 from consensus.model.quantity import size_text
-from runtime.databases.archive import WalArchive
+from runtime.databases.archive import OpenArchive, WalArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.catalog import Base, BaseFacts, Catalog, History
 from runtime.databases.histories import Span
 from runtime.volumes.backups.store import StoreError
-from runtime.volumes.backups.volume_backups import VolumeBackups
 
 log = structlog.get_logger()
 
@@ -85,13 +83,14 @@ def list_problems(problems: Mapping[str, str]) -> list[str]:
 
 
 class Surveyor:
-    def __init__(self, backups: VolumeBackups) -> None:
-        self._backups = backups
+    def __init__(self, open_archive: OpenArchive) -> None:
+        self._open_archive = open_archive
         self._facts: dict[Base, BaseFacts] = {}
 
     async def survey(
         self,
-        schedules: Sequence[BackupSchedule],
+        volume: str,
+        schedules: Sequence[str],
         archivers: Mapping[str, Archiver],
         *,
         namespace: str,
@@ -105,13 +104,13 @@ class Surveyor:
         """
         survey = Survey(namespace)
 
-        async def read(schedule: BackupSchedule) -> None:
+        async def read(schedule: str) -> None:
             try:
-                source, spans = await self._read(schedule, archivers.get(schedule.name), line, is_fresh)
+                source, spans = await self._read(volume, schedule, archivers.get(schedule), line, is_fresh)
             except StoreError as error:
-                survey.failures[schedule.name] = str(error)
+                survey.failures[schedule] = str(error)
             else:
-                survey.sources[schedule.name] = source
+                survey.sources[schedule] = source
                 survey.spans += spans
 
         async with trio.open_nursery() as nursery:
@@ -121,14 +120,14 @@ class Surveyor:
         return survey
 
     async def _read(
-        self, schedule: BackupSchedule, archiver: Archiver | None, line: str | None, is_fresh: bool
+        self, volume: str, schedule: str, archiver: Archiver | None, line: str | None, is_fresh: bool
     ) -> tuple[Source, list[Span]]:
         if archiver is not None and is_fresh:
             with trio.move_on_after(_FLUSH_S):
                 await archiver.flush()
         present, catalog = (archiver and not is_fresh and archiver.listing) or (None, None)
-        archive = WalArchive(self._backups, schedule)
-        source, spans = Source(schedule.name, archive, catalog or await archive.read_catalog()), list[Span]()
+        archive = self._open_archive(volume, schedule)
+        source, spans = Source(schedule, archive, catalog or await archive.read_catalog()), list[Span]()
         locked = {each for each in source.catalog.histories if not await archive.can_read(each)}
         deadline_s = math.inf if is_fresh else trio.current_time() + _FACTS_S
         for history in source.catalog.histories:

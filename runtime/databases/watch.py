@@ -22,6 +22,7 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
+from runtime.databases.archive import OpenArchive
 from runtime.databases.archiving import Archiving
 from runtime.databases.commit_alerts import CommitAlerts
 from runtime.databases.confirmation import STALL_S, Confirmation, ConfirmationDeps, RecordDeps, RoundLink
@@ -37,7 +38,6 @@ from runtime.databases.versions import locate_in_volume
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import Nodes
-from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
@@ -59,7 +59,7 @@ class WatchDeps(Struct, frozen=True, kw_only=True):
     proposer: Proposer
     nodes: Nodes
     engine: Engine
-    backups: VolumeBackups
+    open_archive: OpenArchive
     find_link: Callable[[str, int, str], RoundLink | None]
     is_unfenced: Callable[[], bool]
     locate_volume: Callable[[str], Awaitable[VolumeState]]
@@ -105,7 +105,7 @@ class ServerWatch:
             node_id=deps.nodes.node_id,
             fsm=deps.fsm,
             proposer=deps.proposer,
-            backups=deps.backups,
+            open_archive=deps.open_archive,
             get_problem=lambda: self._problem,
         )
 

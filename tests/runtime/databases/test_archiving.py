@@ -11,6 +11,7 @@ from consensus.model.alert import AlertKind
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.database import DataFacts
 from runtime.databases.archiving import LATE_S, Archiving
+from runtime.databases.repository_archive import open_archive
 from runtime.volumes.backups.names import backup_name
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.runtime.databases.simulated_archive import Bucket, SlowStore, TimedServer, make_backups, run_threads_inline
@@ -25,13 +26,14 @@ class Site:
     def __init__(self, world, data):
         self.world, self.data, self.bucket, self.server = world, data, Bucket(), TimedServer()
         self.has_session, self._session = True, trio.CancelScope()
+        backups = make_backups(partial(SlowStore, self.bucket))
         self.archiving = Archiving(
             "db",
             world.fsm.state.apps["db"].spec,
             node_id="node-1",
             fsm=world.fsm,
             proposer=world.proposer,
-            backups=make_backups(partial(SlowStore, self.bucket)),
+            open_archive=lambda *names: open_archive(backups, None, world.fsm.state, *names),
             get_problem=lambda: "" if self.has_session else "the login has failed",
         )
 

@@ -13,6 +13,7 @@ from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.database import DataFacts
 from runtime.databases.archive import WalArchive
 from runtime.databases.catalog import Base, BaseFacts, Chunk
+from runtime.databases.repository_archive import open_archive
 from runtime.databases.restore import Restorer
 from runtime.databases.services import RestoreRequest
 from runtime.volumes import sealing
@@ -80,7 +81,13 @@ class Site:
         for name in schedules:
             spec = BackupSpec(name=name, volume="data", schedule="@daily", target=DirectoryTarget(path=str(root)))
             await self.world.do(commands.CreateBackupSchedule(spec))
-        self.restorer = Restorer(lambda: self.world.fsm.state, self.parts, self.parts, self.parts, lambda app: {})
+        self.restorer = Restorer(
+            lambda: self.world.fsm.state,
+            lambda *names: open_archive(self.parts, None, self.world.fsm.state, *names),
+            self.parts,
+            self.parts,
+            lambda app: {},
+        )
         return self
 
     async def write(self, schedule, bases, chunks=3, *, line="", system=SYSTEM, start_s=START_S):

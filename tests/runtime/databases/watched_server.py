@@ -155,7 +155,7 @@ class WatchedServer:
             proposer=SimpleNamespace(propose=propose),
             nodes=SimpleNamespace(node_id="n1", call=self._call),
             engine=self,
-            backups=None,
+            open_archive=None,
             find_link=find_link,
             is_unfenced=lambda: False,
             locate_volume=locate_volume,

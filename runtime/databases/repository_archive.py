@@ -1,0 +1,137 @@
+"""The WAL archive of a database in the backup repository. Its base backups are the snapshots in recovery points."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager
+
+from consensus.model.backup_policy import POLICY_ARCHIVE
+from consensus.model.namespace import short
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.store.state import State
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.repository import Repository
+from runtime.databases.archive import ObjectDamaged, WalArchive
+from runtime.databases.catalog import Damage, Entry
+from runtime.volumes.backups.names import BackupName
+from runtime.volumes.backups.store import BackupStore, StoreError
+from runtime.volumes.backups.volume_backups import VolumeBackups
+from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, StoredBackup
+
+_FOLDER = "wal"
+WINDOW_S = 7 * 86400.0
+"""Older points are no base backups, or the oldest monthly point would keep all WAL since."""
+_FEWEST_BASES = 2
+
+
+class RepositoryArchive(WalArchive):
+    """The names of its backups, as in `Chain.backup`, are the ids of recovery points.
+
+    It reads what `incarnations` have written, by default all. The repository encrypts the objects.
+    """
+
+    def __init__(
+        self, repository: Repository, stack: str, volume: str, incarnations: Sequence[str] | None = None
+    ) -> None:
+        self.owner, self.is_encrypted, self._passphrase = _mark_owner(repository.incarnation), True, None
+        self._repository = repository
+        self._stack = stack
+        self._volume = short(volume)
+        self._incarnations = incarnations
+
+    async def _list_incarnations(self) -> Sequence[str]:
+        if self._incarnations is None:
+            self._incarnations = await self._repository.list_incarnations()
+        return self._incarnations
+
+    def _open_store(self, owner: str) -> BackupStore:
+        incarnation = next((each for each in self._incarnations or () if _mark_owner(each) == owner), None)
+        return self._repository.open_folder(_FOLDER, self._stack, self._volume, incarnation=incarnation)
+
+    async def _list_objects(self) -> list[StoredBackup]:
+        owners = map(_mark_owner, await self._list_incarnations())
+        return [each for owner in owners for each in await self._open_store(owner).stored()]
+
+    async def _list_snapshots(self) -> list[tuple[RecoveryPoint, VolumeEntry]]:
+        """Newest first for each incarnation."""
+        return [
+            (point, entry)
+            for incarnation in await self._list_incarnations()
+            for point in (await self._repository.list_points(self._stack, incarnation)).points
+            for entry in point.volumes
+            if entry.name == self._volume and entry.consistency == "snapshot"
+        ]
+
+    async def list_backups(self) -> list[BackupName]:
+        lines: dict[tuple[str, str], list[BackupName]] = defaultdict(list)
+        for point, entry in await self._list_snapshots():
+            newer = lines[point.incarnation, entry.line]
+            if len(newer) < _FEWEST_BASES or point.at_s >= newer[0].began_s - WINDOW_S:
+                newer.append(_name_backup(point, entry))
+        return [name for names in lines.values() for name in names]
+
+    async def read(self, entry: Entry) -> bytes:
+        try:
+            return await super().read(entry)
+        except ObjectLost:
+            raise
+        except RepositoryDamaged as error:
+            raise ObjectDamaged(entry, "it cannot be decrypted") from error
+
+    @asynccontextmanager
+    async def read_backup(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        try:
+            if (found := next((each for each in await self._list_snapshots() if each[0].id == name), None)) is None:
+                raise BackupMissing(f"there is no recovery point {name}")
+            async with self._repository.read_volume(*found) as pieces:
+                yield pieces
+        except RepositoryDamaged as error:
+            raise ArchiveRefused(str(error)) from error
+        except StoreError as error:
+            raise BackupStoreFailed(str(error)) from error
+
+    async def remove(self, objects: Iterable[Entry | Damage]) -> None:
+        # The WAL of a point whose manifest cannot be read only looks expired.
+        if problems := (await self._repository.list_points(self._stack, self._repository.incarnation)).problems:
+            raise RepositoryDamaged(problems[0])
+        await super().remove(objects)
+
+
+def _mark_owner(incarnation: str) -> str:
+    return hashlib.sha256(incarnation.encode()).hexdigest()[:6]
+
+
+def _name_backup(point: RecoveryPoint, entry: VolumeEntry) -> BackupName:
+    return BackupName(
+        text=point.id,
+        volume=entry.name,
+        began_s=point.at_s,
+        number=point.number,
+        owner=_mark_owner(point.incarnation),
+        line=entry.line,
+        dump="",
+        compression="zstd",
+        sealed=True,
+    )
+
+
+def open_archive(
+    backups: VolumeBackups, repositories: Repositories, state: State, volume: str, name: str
+) -> WalArchive:
+    """Return the archive of a volume with one of the names of `list_archives`. Raises StoreError."""
+    if name in state.backup_schedules:
+        return WalArchive(backups, state.backup_schedules[name])
+    if name != POLICY_ARCHIVE or state.cluster is None or volume not in state.volumes:
+        raise StoreError(f"there is no backup schedule {short(name)!r}")
+    incarnations = [*state.cluster.earlier_ids, state.cluster.id]
+    return RepositoryArchive(repositories.open(), state.volumes[volume].namespace, volume, incarnations)
+
+
+async def remove_stack_wal(repository: Repository, stack: str) -> None:
+    """Delete this incarnation's WAL of a stack that has neither apps nor recovery points. Raises StoreError."""
+    for volume in await repository.open_folder(_FOLDER, stack).list_folders():
+        folder = repository.open_folder(_FOLDER, stack, volume)
+        await folder.remove_many(list(await folder.list_sizes()))
