@@ -112,14 +112,9 @@ async def get_stack_backups(call: Call) -> Response:
 async def set_backup_settings(call: Call) -> Response:
     """Replace the backup settings of a stack."""
     stack, settings = _require_stack(call), await call.decode_body(StackBackupSettings)
-    refuse_problems(settings.problems())
-    volumes = list(map(short, list_keys(call.state, "volumes", stack)))
-    known = {*volumes, *get_stack_backup(call.state, stack).settings.exclude}
-    if unknown := [name for name in settings.exclude if name not in known and not name.startswith("/")]:
-        raise InvalidRequest(
-            f"exclude: expected a host path or a volume of stack {stack} ({', '.join(volumes[:10]) or 'it has none'}),"
-            f" got {unknown[0][:80]!r}"
-        )
+    # A deploy has checked the names, and may create their volumes later.
+    allowed = (settings if settings.from_file else get_stack_backup(call.state, stack).settings).exclude
+    refuse_problems(settings.list_problems({*allowed, *map(short, list_keys(call.state, "volumes", stack))}))
     await call.propose(SetStackBackupSettings(stack, settings))
     return Response(Message(name=stack, message="Backup settings updated"))
 

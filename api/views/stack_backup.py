@@ -44,10 +44,11 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
 
 
 class UnprotectedData(Struct, frozen=True):
-    """A volume or a host path without a backup."""
+    """A volume or a host path without a backup. `pending`: whether the next backup will have it."""
 
     name: str
     reason: str
+    pending: bool = False
 
 
 class StackBackupResult(Struct, frozen=True, kw_only=True):
@@ -151,7 +152,10 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
         last_point=None if good is None else good.point,
         consistency=None if good is None else _find_weakest(good.report.volumes.values()),
         next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
-        unprotected=[UnprotectedData(*each) for each in sorted(stack_backups.map_unprotected(state, stack).items())],
+        unprotected=[
+            UnprotectedData(name, reason, reason == stack_backups.PENDING)
+            for name, reason in sorted(stack_backups.map_unprotected(state, stack).items())
+        ],
         settings=row.settings,
         last=None if row.last is None else _view_result(row.last),
     )

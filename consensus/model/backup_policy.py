@@ -5,7 +5,7 @@ The unit of a backup is a namespace. It is called a stack here, also if it has o
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -67,13 +67,19 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         schedule: a cron expression, or ``off``; by default the policy's schedule.
         exclude: the names of volumes, and the host paths, that need no backup.
         max_freeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
+        from_file: whether the compose file declares these settings, so that a deploy without them resets them.
     """
 
     schedule: Schedule | None = None
     exclude: Exclusions = ()
     max_freeze: Duration = "2s"
+    from_file: bool = False
 
-    def problems(self) -> Iterator[tuple[str, str]]:
+    def list_problems(self, volumes: Collection[str]) -> Iterator[tuple[str, str]]:
+        """`volumes` are the bare names that may be excluded."""
+        if unknown := [name for name in self.exclude if name not in volumes and not name.startswith("/")]:
+            names = ", ".join(sorted(volumes)[:10]) or "it has none"
+            yield "exclude", f"expected a host path or a volume of the stack ({names}), got {unknown[0][:80]!r}"
         if self.schedule is not None and self.schedule != OFF:
             yield from schedule_problems(self.schedule, "UTC")
         if found := list(duration_problems(self, ("max_freeze",), positive=("max_freeze",))):

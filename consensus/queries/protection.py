@@ -9,6 +9,7 @@ from consensus.model.app import App
 from consensus.model.backup import BackupSchedule
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.queries.stack_backups import has_backup
 from consensus.queries.volume_groups import find_group
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -38,9 +39,8 @@ def rate_protection(state: State, apps: Iterable[App]) -> Protection:
     if not names:
         return "stateless"
     groups = [find_group(state, name) for name in names]
-    schedules = [find_best_schedule(state, name) for name in names]
     copied = [group is not None and any(mirror.current for mirror in group.mirrors) for group in groups]
-    backed_up = [each is not None and each.last_good is not None for each in schedules]
+    backed_up = [has_backup(state, state.volumes[name]) for name in names]
     if all(copied):
         return "copies_and_backups" if all(backed_up) else "copies"
     return "backups" if all(map(any, zip(copied, backed_up, strict=True))) else "none"

@@ -20,6 +20,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 NO_POLICY = "backups are not set up: an admin can run `hivemind backup init LOCATION --passphrase-file FILE`"
+PENDING = "no backup has succeeded yet"
 FIRST_DELAY_S = 300.0
 """New stacks and volumes get their first backup after this time, in which applications set themselves up."""
 _RETRY_FIRST_S = 60.0
@@ -74,6 +75,12 @@ def find_last_point(state: State, volume: Volume) -> PointResult | None:
     good = get_stack_backup(state, volume.namespace).last_good
     has_volume = good is not None and short(volume.name) in good.report.volumes
     return good if good is not None and has_volume and good.ended_at_s >= volume.created_at_s else None
+
+
+def has_backup(state: State, volume: Volume) -> bool:
+    """Return whether the policy or a schedule of its own has backed the volume up."""
+    schedules = state.list_backup_schedules(volume.name)
+    return find_last_point(state, volume) is not None or any(each.last_good for each in schedules)
 
 
 def get_schedule(state: State, stack: str) -> str:
@@ -165,11 +172,8 @@ def list_uncovered(state: State, stack: str) -> Iterator[tuple[str, str]]:
 
 def map_unprotected(state: State, stack: str) -> dict[str, str]:
     """Return the volumes and host paths that have no good backup, neither by the policy nor by their own schedule."""
-    reason = "backups are not set up" if state.backup_policy is None else "no backup has succeeded yet"
+    reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING
     missing = {
-        short(volume.name): reason
-        for volume in list_captured_volumes(state, stack)
-        if find_last_point(state, volume) is None
-        and not any(each.last_good for each in state.list_backup_schedules(volume.name))
+        short(volume.name): reason for volume in list_captured_volumes(state, stack) if not has_backup(state, volume)
     }
     return dict(list_uncovered(state, stack)) | missing

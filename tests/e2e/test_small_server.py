@@ -79,6 +79,21 @@ def test_ten_volumes_are_backed_up_and_verified_and_nothing_is_killed(small: Lab
     assert "out-of-memory" not in list_alerts(small)
 
 
+def test_the_policy_backs_up_ten_volumes_and_nothing_is_killed(small: LabCluster, tmp_path: Path) -> None:
+    node = small.node(1)
+    (holder,) = node.host.pids("dd")
+    (secret := tmp_path / "secret").write_text("correct horse")
+    with serve_s3(small.lab.place.observer) as url:
+        s3 = "--s3-endpoint", url, "--s3-access-key-id", "id", "--s3-secret-key-file", str(secret)
+        small.cli_json(1, "backup", "init", "s3://backups/policy", *s3, "--passphrase-file", str(secret))
+        (result,) = small.cli_json(1, "backup", "run")
+        small.cli_json(1, "backup", "disable")
+    print(f"the daemon's peak: {read_peak_mib(node.pid)} MiB; {result}")
+    assert result["bytes"] == len(VOLUMES) * 17 << 20
+    assert node.host.pids("dd") == [holder], "the app was killed"
+    assert "out-of-memory" not in list_alerts(small)
+
+
 def test_a_kill_for_lack_of_the_machines_memory_raises_an_alert(small: LabCluster) -> None:
     node = small.node(1)
     hog = "open('/proc/self/oom_score_adj', 'w').write('1000'); b'x' * (2 << 30)"

@@ -5,6 +5,7 @@ works with them.
 
 loader/              loads compose projects as ``docker compose config`` does
 aliases.py           the other names under which the services of a project find each other
+backup_settings.py   `backup` in `x-hivemind`
 databases.py         `database` of services, and the services that could have it
 decrypted_files.py   keeps decrypted values out of a stack's exported files
 deploy_steps.py      the later steps of an atomic deploy, which the leader executes

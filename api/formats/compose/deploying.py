@@ -23,6 +23,7 @@ from api.formats.apply.submission import Submission, Timeout, find_own_deploy, r
 from api.formats.apply.substitutions import Variables
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose import traefik_static
+from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.model import ComposeProject
@@ -147,6 +148,9 @@ async def _deploy_once(
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
     objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
+    backups = plan_backup_settings(
+        call.state, name, body.compose, [key.lower() for key in body.compose.get("volumes") or ()]
+    )
     prune = body.prune is not False
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
     storage, warnings = await plan_storage(call, name, source, external=objects.external)
@@ -165,7 +169,7 @@ async def _deploy_once(
             prune=prune,
             dry_run=body.dry_run,
             submission=submission,
-            more={**storage, **more},
+            more={**storage, **backups, **more},
         )
     except* Conflict as errors:
         if not strangers:

@@ -28,7 +28,7 @@ def read_volume_policies(
     top = {
         field: value
         for field, value in (project.extension or {}).items()
-        if field not in ("routes", "image_updates", "durable_responses")
+        if field not in ("backup", "routes", "image_updates", "durable_responses")
     }
     defaults = _read(top, EXTENSION, notes) or PolicyRequest()
     on_each_node = {mount.name for app in apps.values() if app.is_global for mount in app.all_volumes}

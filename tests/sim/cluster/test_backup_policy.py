@@ -71,7 +71,7 @@ class Owner:
 
 def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_path):
     owner = Owner(simulate(nodes=1), tmp_path)
-    owner.deploy("shop", uploads=1, cache=1)
+    assert "no backup of cache, uploads" in owner.deploy("shop", uploads=1, cache=1)
     (owner.locate("uploads") / "logo").write_bytes(b"x" * 1000)
     assert "shop: no backup of cache, uploads" in owner.run("status")
     assert "backup init" in owner.run("backup", "run", fails=True)
@@ -105,7 +105,10 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     owner.target.rmdir()
     shutil.move(tmp_path / "away", owner.target)
 
-    owner.deploy("blog", posts=1)
+    assert "x-hivemind.backup.exclude" in owner.deploy("blog", posts=1, backup={"exclude": ["post"]}, fails=True)
+    owner.deploy("blog", posts=1, backup={"schedule": "off", "exclude": ["posts"]})
+    assert owner.get_status("blog")["status"] == "off"
+    assert "no backup" not in owner.deploy("blog", posts=1)
     time.sleep(FIRST_DELAY_S + 30)
     assert [owner.get_status(each)["status"] for each in ("shop", "blog")] == ["succeeded"] * 2
     owner.run("stack", "rm", "blog")
@@ -116,8 +119,11 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     assert "passphrase" in owner.init(fails=True)
     owner.run("backup", "passphrase", "--passphrase-file", tmp_path / "passphrase")
     owner.run("backup", "disable")
-    owner.init()
-    assert len(owner.read("backup", "ls", "blog")) == 1
+    owner.init("--schedule", "off")
+    (point,) = owner.read("backup", "ls", "blog")
+    assert list(owner.target.glob("**/data/blog/*"))
+    owner.run("backup", "rm", "blog", point["id"])
+    assert not list(owner.target.glob("**/data/blog/*"))
 
 
 def test_a_backup_is_repeated_after_its_leader_and_never_lacks_a_node(simulate, tmp_path, monkeypatch):

@@ -15,6 +15,7 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import pick_given
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -124,6 +125,9 @@ def set_settings(
         if unknown := sorted(set(no_exclude).difference(settings["exclude"])):
             raise click.UsageError(f"--no-exclude: {unknown[0]!r} is not excluded")
         settings["exclude"] = sorted({*settings["exclude"], *exclude}.difference(no_exclude))
+        if settings["from_file"]:
+            warn("the stack's compose file has x-hivemind.backup, so its next deploy undoes this change")
+        settings["from_file"] = False
         return await client.put(path, settings | ({"schedule": None} if settings["schedule"] == "default" else {}))
 
     if stack is None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.client import ApiError
+from hivemind.client import ApiError, ClientError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -82,6 +82,19 @@ def print_backup_summary(session: Session) -> None:
         print_remark(escape_controls(remark))
     if stacks[_MOST_STACKS:]:
         print_remark(f"and {len(stacks) - _MOST_STACKS} more stacks: `hivemind backup status`")
+
+
+def warn_of_unprotected_data(session: Session, stack: str) -> None:
+    """After a deploy, name the data that will not be backed up. The deploy has succeeded, whatever happens here."""
+    try:
+        item = session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))
+    except ClientError as error:
+        if not isinstance(error, ApiError) or error.status not in (403, 404):
+            print_remark(f"the backup status of {stack} is unknown: {error}")
+        return
+    if gaps := [each for each in item["unprotected"] if not each["pending"]]:
+        for remark in _describe_gaps([{**item, "unprotected": gaps}]):
+            print_remark(escape_controls(remark))
 
 
 def _describe_gaps(stacks: Sequence[Mapping[str, Any]]) -> Iterator[str]:

@@ -1,0 +1,45 @@
+"""`backup` in `x-hivemind` at the top of a compose file. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from api.dispatch.batch import Operation
+from api.dispatch.call import refuse_problems
+from api.formats.compose.routes import EXTENSION
+from api.http.errors import InvalidRequest
+from consensus.model.backup_policy import StackBackupSettings
+from consensus.model.namespace import short
+from consensus.queries.stack_backups import get_stack_backup
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_PLACE = f"{EXTENSION}.backup"
+
+
+def plan_backup_settings(
+    state: State, stack: str, compose: Mapping[str, Any], volumes: Collection[str]
+) -> dict[str, Operation]:
+    """Return the operation that gives a stack the settings of its file, by its title. Raises InvalidRequest.
+
+    Settings that a file has declared go with its key, and those of `hivemind backup set` stay.
+    """
+    given, present = (compose.get(EXTENSION) or {}).get("backup"), get_stack_backup(state, stack).settings
+    if given is None:
+        wanted = StackBackupSettings() if present.from_file else present
+    else:
+        try:
+            wanted = msgspec.convert(given, StackBackupSettings)
+        except msgspec.ValidationError as error:
+            raise InvalidRequest(f"{_PLACE}: {error}") from None
+        exclude = tuple(name if name.startswith("/") else name.lower() for name in wanted.exclude)
+        wanted = replace(wanted, exclude=exclude, from_file=True)
+        known = {*volumes, *map(short, list_keys(state, "volumes", stack))}
+        refuse_problems((f"{_PLACE}.{field}", text) for field, text in wanted.list_problems(known))
+    if wanted == present or stack in state.previews:
+        return {}
+    return {"backup settings": Operation("PUT", f"/backups/stacks/{stack}", msgspec.to_builtins(wanted))}
