@@ -301,6 +301,8 @@ class FakeCommand:
 class FakeNodes:
     """Passes the calls to all nodes to the fakes of `world`. A handler gets the node's id and the request."""
 
+    node_id = "node-1"
+
     def __init__(self, world: World) -> None:
         self.handlers: dict[Service[Any, Any], Callable[[str, Any], Awaitable[Any]]] = {
             NODE_HISTORY: self._read_history,

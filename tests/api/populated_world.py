@@ -6,7 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cache
 from ipaddress import ip_network
+from tempfile import TemporaryDirectory
 from typing import Any, ClassVar
+from unittest.mock import patch
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +17,7 @@ from api.app import create_app
 from api.formats.helm.charts.service import HelmCharts
 from api.interfaces import upgrade
 from api.openapi.examples import example_of
+from api.restores.contents import collect_contents
 from consensus import commands
 from consensus.model.alert import Alert, Severity
 from consensus.model.cloud_machine import MachinePhase
@@ -22,18 +25,23 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.model.copy_record import FoundCopy, copy_id
 from consensus.model.database import DataFacts
 from consensus.model.image_scan import Vulnerability
+from consensus.model.stack_contents import encode_contents
 from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
+from runtime.backups.capture.services import PROBE
+from runtime.backups.opening import Repositories
 from runtime.databases.services import TimeRange
 from runtime.engine.image_build import BuildEvent
 from runtime.pipelines.logs import READ_LOG, LogPart
 from runtime.proxy.handled_request import HandledRequest
 from runtime.user_urls import UserUrls
+from runtime.volumes import sealing
 from tests.api import git_stacks
 from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, pieces
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.hivemind.certificates.making import made
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
+from tests.support.repositories import PASSPHRASE, back_up
 
 PASSWORD = "orbit-Lantern-93-quiet"
 BACKUP = "demo-20250615T150640Z-1.tar.zst"
@@ -176,6 +184,18 @@ class PopulatedWorld(CopyWorld):
         assert status < 300, (method, path, data)
         self.values |= data
         return data
+
+    async def add_backups(self) -> None:
+        """Add a policy with the repository `$repository`, which has the recovery point `$point` of the stack shop."""
+        self.cleanup.enter_context(patch.object(sealing, "MEMORY_BYTES", 1 << 16))
+        self.values["repository"] = path = self.cleanup.enter_context(TemporaryDirectory())
+        self._respond(PROBE, None)
+        await self.send(
+            "PUT", "/backups/policy", {"target": {"type": "directory", "path": path}, "passphrase": PASSPHRASE}
+        )
+        repository = Repositories(lambda: self.fsm.state, self.deps.unseal, self.deps.urls).open()
+        contents = encode_contents(collect_contents(self.deps, self.fsm.state, "shop"))
+        self.values["point"] = (await back_up(repository, "shop", {}, at_s=NOW_S, contents=contents)).id
 
     def report_upgrade(self, status: upgrade.UpgradeStatus) -> None:
         last = replace(_make_example(upgrade.Upgrade), status=status, source="node-1")

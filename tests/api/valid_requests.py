@@ -39,6 +39,7 @@ from tests.api.populated_world import (
 from tests.api.test_routes_route_logins import make_app, make_ticket
 from tests.support.authenticator_app import compute_code
 from tests.support.openid_provider import run_provider
+from tests.support.repositories import PASSPHRASE
 
 Step = tuple[Any, ...] | Callable[[PopulatedWorld], Awaitable[None]]
 """The method, path and body of a request, or a function."""
@@ -203,6 +204,7 @@ _OBJECTS = {
     "nodes": "node-1",
     "pipeline-runs": "$pipeline_run",
     "deploys": "1",
+    "points": "$point",
     "previews": "1",
     "releases": "demo-release",
     "runs": "$job_run",
@@ -219,6 +221,7 @@ _NEW_VOLUME = ("POST", "/volumes/create", {"name": "new"})
 _REBOOT = {"nodes": ["node-3"], "accept_gap": True}
 _POSTGRES = {"image": "postgres:17"}
 _TOTP = Case({"password": "admin-password", "code": "$code"}, before=[_enable_totp])
+_BACKUPS = [PopulatedWorld.add_backups]
 _FILE = Case(query={"path": "/data"})
 _CASES = {
     "POST /deploy": Case({"name": "new", "image": "web:1", "replicas": 2}),
@@ -246,6 +249,17 @@ _CASES = {
     "POST /stacks/{stack_name}/rollback": Case({}),
     "POST /manifests": Case({"objects": MANIFESTS}),
     "POST /manifests/delete": Case({"objects": MANIFESTS}, before=[("POST", "/manifests", {"objects": MANIFESTS})]),
+    "PUT /backups/policy": Case(
+        {"target": {"type": "directory", "path": "$repository"}, "passphrase": PASSPHRASE}, before=_BACKUPS
+    ),
+    "GET /backups/policy": Case(before=_BACKUPS),
+    "PATCH /backups/policy": Case({"schedule": "@hourly"}, before=_BACKUPS),
+    "DELETE /backups/policy": Case(before=_BACKUPS),
+    "POST /backups/passphrase": Case({"passphrase": "battery staple"}, before=_BACKUPS),
+    "PUT /backups/stacks/{stack_name}": Case({"schedule": "@hourly"}),
+    "POST /backups/run": Case({"stacks": ["shop"]}, before=_BACKUPS),
+    "GET /backups/points": Case(before=_BACKUPS),
+    "DELETE /backups/stacks/{stack_name}/points/{point_id}": Case(before=_BACKUPS),
     "POST /helm/charts/fetch": Case({"chart": "demo/nginx"}),
     "POST /helm/templates": Case({"chart": "demo/nginx", "name": "new"}),
     "POST /helm/releases/{release_name}/rollback": Case({"revision": 1}),

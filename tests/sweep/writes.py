@@ -76,6 +76,7 @@ def recipes(scene: Scene) -> dict[str, list[Recipe]]:
         _jobs,
         _pipelines,
         _volumes,
+        _backup_policy,
         _contents,
         _network,
         _outside,
@@ -472,6 +473,30 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         f"DELETE {one}/move": of_volume(lambda name: Write(None, [name], status=409)),
         **_noun(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),
         "POST /backup-schedules/{name}/verify": of_volume(lambda name: replace(from_backup(name), body=None)),
+    }
+
+
+def _backup_policy(scene: Scene) -> dict[str, Any]:
+    policy = {"target": {"type": "directory", "path": BACKUPS}, "passphrase": PASSWORD, "schedule": "@yearly"}
+
+    def with_policy(write: Write) -> Recipe:
+        def make(name: str) -> Write:
+            if scene.daemon.send("GET", "/backups/policy").status_code == 404:
+                scene.daemon.data("PUT", "/backups/policy", policy)
+            return write
+
+        return make
+
+    passphrase = {"passphrase": PASSWORD}
+    settings = {"schedule": "@yearly", "exclude": ["/srv"], "max_freeze": "1s"}
+    return {
+        "PUT /backups/policy": lambda name: Write(policy, undo=[("DELETE", "/backups/policy")]),
+        "PATCH /backups/policy": with_policy(Write({"schedule": "@yearly", "keep": {"last": 1}})),
+        "DELETE /backups/policy": with_policy(Write()),
+        "POST /backups/passphrase": with_policy(Write(passphrase, undo=[("POST", "/backups/passphrase", passphrase)])),
+        "POST /backups/run": with_policy(Write({"stacks": ["default"]})),
+        "PUT /backups/stacks/{stack_name}": lambda name: Write(settings, ["default"]),
+        "DELETE /backups/stacks/{stack_name}/points/{point_id}": with_policy(Write(None, ["default", "1"], status=404)),
     }
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from hivemind.cli.commands.backups.status import warn_of_unprotected_data
 from hivemind.cli.commands.stacks import git
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
@@ -97,6 +98,8 @@ def conclude(session: Session, submission: Submission, mode: DeployMode) -> Resp
 
     with exit_on_failure():
         wait_for_submission(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
+    if submission.number is not None and session.output == "table":
+        warn_of_unprotected_data(session, submission.stack)
     return submission.merge_deferred()
 
 
