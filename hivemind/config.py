@@ -187,7 +187,7 @@ def load(flags: Mapping[str, Any], env: Mapping[str, str], config_file: Path | N
     values: dict[str, Any] = {}
     path = config_file or _find_file(env)
     if path is not None:
-        values.update(_from_file(path))
+        values.update(read_file(path))
     for setting in SETTINGS:
         if text := env.get(setting.env_name):
             values[setting.name] = _parse(setting, text, f"environment variable {setting.env_name}")
@@ -226,7 +226,8 @@ class _Loader(yaml.SafeLoader):
     }
 
 
-def _from_file(path: Path) -> dict[str, Any]:
+def read_file(path: Path) -> dict[str, Any]:
+    """Return the parsed settings of a config file by name. Raises ConfigError."""
     try:
         text = path.read_text()
         content = bounded_yaml.load(text, _Loader)

@@ -128,7 +128,7 @@ async def run_backups(call: Call) -> Response:
         for stack in _list_own_stacks(call)
         if get_stack_backup(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
     ]
-    command = RequestStackBackups(tuple(stacks), with_state=False)
+    command = RequestStackBackups(tuple(stacks), with_state=True)
     await call.propose(command)
     # Any backup that begins after `state` has all that was written before this request.
     numbers = {stack: get_stack_backup(state, stack).next_number for stack in stacks}

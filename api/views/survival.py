@@ -18,6 +18,7 @@ from consensus.model.volume import Volume
 from consensus.queries.addresses import list_candidates
 from consensus.queries.protection import find_best_schedule, list_app_volumes, list_data_volumes
 from consensus.queries.recovery import Recovery, find_recovery
+from consensus.queries.stack_backups import find_last_point, is_excluded
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
@@ -193,7 +194,7 @@ class MachineLoss:
         copies, schedule = self._find_copies(volume), find_best_schedule(self._state, volume.name)
         recovery = find_recovery(self._state, volume, without_node=True)
         schedule = schedule if recovery is None else recovery.schedule
-        good = None if schedule is None else schedule.last_good
+        good = find_last_point(self._state, volume) if schedule is None else schedule.last_good
         verified = None if schedule is None else schedule.last_verification
         backups = self._advise_backups(volume, schedule)
         outcome: Outcome
@@ -223,10 +224,15 @@ class MachineLoss:
 
     def _advise_backups(self, volume: Volume, schedule: BackupSchedule | None) -> str:
         """Copies do not help against a deleted table, so a volume with copies needs backups, too."""
-        if not self._is_named(volume):
+        if volume.type != "local":
             return self._advise_copies(volume)
         if schedule is None:
-            return "give it a backup schedule: `hivemind help volume-backups`"
+            if self._state.backup_policy is None:
+                return "set up backups: `hivemind backup init LOCATION --passphrase-file FILE`"
+            if is_excluded(self._state, volume):
+                return "it is excluded from backups: `hivemind backup set --help` shows how to include it"
+            has_backup = find_last_point(self._state, volume) is not None
+            return "" if has_backup else f"make its first backup: `hivemind backup run {volume.namespace}`"
         argument = in_command(schedule.name, volume.namespace)
         if schedule.last_good is None:
             return f"make its first backup: `hivemind volume backup-schedule run {argument}`"

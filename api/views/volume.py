@@ -30,7 +30,8 @@ class RecoveryView(Struct, frozen=True, kw_only=True):
     """The backup that loses the least, if the volume's node is lost.
 
     Attributes:
-        kind: `archive` for the WAL archive of a database, `files`, or `dump`.
+        kind: `archive` for the WAL archive of a database, `files`, `dump`, or `point` for a recovery point.
+        schedule: empty for the backup repository.
         data_at: the time of its data; null for an archive that keeps up with the commits.
         message: all of this in words, with what would be lost.
     """
@@ -135,7 +136,7 @@ def _make_recovery(state: State, volume: Volume) -> RecoveryView | None:
     place = f", if {recovery.directory} is not lost with the node" if recovery.directory else ""
     return RecoveryView(
         kind=recovery.kind,
-        schedule=short(recovery.schedule.name),
+        schedule=recovery.schedule_name,
         data_at=None if recovery.data_at_s == math.inf else format_utc(recovery.data_at_s),
         message=f"{recovery.source}, without {recovery.loss}{place}",
     )

@@ -21,6 +21,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BACKUP_ADVICE, FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec
+from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
 from consensus.model.namespace import in_command, in_url
 from consensus.model.node import NodeStatus
@@ -106,6 +107,8 @@ def explain_absence(state: State, schedule: BackupSchedule) -> str:
 
 def obstacle(state: State, schedule: BackupSchedule) -> str:
     """Why a backup cannot begin now; "" if it can."""
+    if state.is_rehearsal:
+        return f"backups are suspended: {REHEARSAL}"
     if absence := explain_absence(state, schedule):
         return absence
     name = schedule.spec.volume

@@ -66,6 +66,7 @@ class AlertKind(enum.StrEnum):
     ARCHIVE_LATE = "archive-late"
     ARCHIVE_GAP = "archive-gap"
     DATABASE_AT_RISK = "database-at-risk"
+    REHEARSAL = "rehearsal"
     UNRESOLVED_SECRET = "unresolved-secret"
     DAEMON_RESTARTING = "daemon-restarting"
     STACK_BACKUP_FAILED = "stack-backup-failed"

@@ -53,6 +53,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.ARCHIVE_LATE: "WAL archive of {subject} is late",
     AlertKind.DATABASE_AT_RISK: "Replication of {subject} is at risk",
     AlertKind.ARCHIVE_GAP: "WAL archive of {subject} has a gap",
+    AlertKind.REHEARSAL: "This cluster is a restore rehearsal",
     AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
     AlertKind.DAEMON_RESTARTING: "Daemon of {subject} keeps restarting",
     AlertKind.OUT_OF_MEMORY: "Node {subject} ran out of memory",

@@ -1,4 +1,4 @@
-"""The best way to recover a volume's data from its backup schedules, and what that would lose. Pure.
+"""The best way to recover a volume's data from its backups, and what that would lose. Pure.
 
 All advice for lost data begins with `find_recovery`: that of alerts, `admin restore`, `volume info`, `survival` and
 the dashboard.
@@ -11,21 +11,25 @@ from collections.abc import Iterator
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import RECOVERY_ADVICE
-from consensus.model.backup import BackupSchedule, DirectoryTarget
-from consensus.model.database import ARCHIVE_PERIOD_S
+from consensus.model.backup import BackupSchedule, DirectoryTarget, Target
+from consensus.model.backup_policy import POLICY_ARCHIVE
+from consensus.model.database import ARCHIVE_PERIOD_S, Database
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, list_kept_copies, suggest_promotion
 from consensus.queries.databases import list_volume_databases
+from consensus.queries.stack_backups import archives_wal, find_last_point
 from consensus.queries.volume_groups import belongs_in_pool, is_in_pool
 from consensus.store.state import State
 
-RecoveryKind = Literal["archive", "files", "dump"]
-"""A database's WAL archive, a backup of the volume's files, or a dump. With equally new data, the first is best."""
-_RANKS: dict[RecoveryKind, int] = {"archive": 2, "files": 1, "dump": 0}
+RecoveryKind = Literal["archive", "files", "dump", "point"]
+"""A database's WAL archive, a backup of the volume's files, a dump, or a recovery point of its whole stack. With
+equally new data, the first is best."""
+_RANKS: dict[RecoveryKind, int] = {"archive": 2, "files": 1, "dump": 0, "point": -1}
 _MOST_KEPT_COPIES = 3
 
 
@@ -33,20 +37,25 @@ class Recovery(Struct, frozen=True, kw_only=True):
     """One way to get a volume's data back.
 
     Attributes:
+        schedule: None for the backup repository.
         data_at_s: the Unix time of the data; infinite for an archive that keeps up, and 0 if no data is known to exist.
         database: for an archive, the key of its app.
     """
 
     kind: RecoveryKind
-    schedule: BackupSchedule
+    schedule: BackupSchedule | None
+    target: Target
     data_at_s: float
     database: str = ""
 
     @property
     def directory(self) -> str:
         """The target, if that is a directory. It is lost with the volume's node, unless other nodes mount it too."""
-        target = self.schedule.spec.target
-        return target.path if isinstance(target, DirectoryTarget) else ""
+        return self.target.path if isinstance(self.target, DirectoryTarget) else ""
+
+    @property
+    def schedule_name(self) -> str:
+        return "" if self.schedule is None else short(self.schedule.name)
 
     @property
     def loss(self) -> str:
@@ -57,8 +66,9 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
     @property
     def source(self) -> str:
-        noun = {"archive": "WAL archive", "files": "last backup", "dump": "last dump"}[self.kind]
-        return f"the {noun} of schedule {short(self.schedule.name)}"
+        noun = {"archive": "WAL archive", "files": "last backup", "dump": "last dump", "point": "last recovery point"}
+        place = "in the backup repository" if self.schedule is None else f"of schedule {self.schedule_name}"
+        return f"the {noun[self.kind]} {place}"
 
 
 def find_recovery(
@@ -88,17 +98,38 @@ def is_from_backup(state: State, volume: Volume) -> bool:
 
 
 def _list_recoveries(state: State, volume: Volume, *, is_outdated: bool) -> Iterator[Recovery]:
-    databases = [row for row in list_volume_databases(state, volume.name) if state.apps[row.app].spec.database]
+    databases = _list_databases(state, volume)
+    if (policy := state.backup_policy) is not None and (point := find_last_point(state, volume)) is not None:
+        way = Recovery(kind="point", schedule=None, target=policy.access.target, data_at_s=point.started_at_s)
+        yield way
+        if until_s := find_archived_until_s(state, volume):
+            yield replace(way, kind="archive", data_at_s=until_s, database=databases[0].app)
     for schedule in state.list_backup_schedules(volume.name):
         good, spec = schedule.last_good, schedule.spec
         made_s = 0.0 if good is None else good.started_at_s
-        yield Recovery(kind="files" if spec.dump is None else "dump", schedule=schedule, data_at_s=made_s)
+        yield Recovery(
+            kind="files" if spec.dump is None else "dump", schedule=schedule, target=spec.target, data_at_s=made_s
+        )
         if spec.dump is None and databases and (is_in_pool(state, volume.name) or belongs_in_pool(state, volume.name)):
             until_s = databases[0].late_archives.get(schedule.name, math.inf)
             if spec.suspended:
                 until_s = min(until_s, schedule.updated_at_s)
             if until_s and (good is not None or is_outdated):
-                yield Recovery(kind="archive", schedule=schedule, data_at_s=until_s, database=databases[0].app)
+                yield Recovery(
+                    kind="archive", schedule=schedule, target=spec.target, data_at_s=until_s, database=databases[0].app
+                )
+
+
+def find_archived_until_s(state: State, volume: Volume) -> float:
+    """Return up to when the repository has a database's commits: infinite if it keeps up, and 0 without an archive."""
+    databases = _list_databases(state, volume)
+    if not databases or not archives_wal(state, volume.name):
+        return 0.0
+    return databases[0].late_archives.get(POLICY_ARCHIVE, math.inf)
+
+
+def _list_databases(state: State, volume: Volume) -> list[Database]:
+    return [row for row in list_volume_databases(state, volume.name) if state.apps[row.app].spec.database]
 
 
 def format_archive_restore(database: str, namespace: str, *, to: str = "latest", history: str = "") -> str:
@@ -117,7 +148,9 @@ def suggest_restore(volume: Volume, recovery: Recovery | None) -> str:
         return f"`hivemind volume restore {name} FILE {where}`"
     if recovery.kind == "archive":
         return f"`{format_archive_restore(recovery.database, volume.namespace)}`"
-    restore = f"`hivemind volume backup-schedule restore {short(recovery.schedule.name)} {where}`"
+    if recovery.kind == "point":
+        return f"`hivemind backup restore {volume.namespace}`, which restores the whole stack"
+    restore = f"`hivemind volume backup-schedule restore {recovery.schedule_name} {where}`"
     if recovery.kind == "files":
         return restore
     return f"`hivemind volume reset {name} {where}` and, once the app runs, {restore}"
@@ -159,4 +192,9 @@ def _find_stored_recovery(state: State, volume: Volume) -> Recovery | None:
         return find_recovery(state, volume, without_node=is_outdated, is_outdated=is_outdated, may_be_empty=True)
     if (schedule := next(iter(state.list_backup_schedules(volume.name)), None)) is None:
         return None
-    return Recovery(kind="files" if schedule.spec.dump is None else "dump", schedule=schedule, data_at_s=0.0)
+    return Recovery(
+        kind="files" if schedule.spec.dump is None else "dump",
+        schedule=schedule,
+        target=schedule.spec.target,
+        data_at_s=0.0,
+    )

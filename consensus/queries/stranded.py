@@ -135,6 +135,9 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
         if recovery is not None and recovery.kind == "archive":
             shared = f", if other nodes mount {recovery.directory} too" if recovery.directory else ""
             notes.append(f" ({recovery.source} lacks {recovery.loss}{shared})")
+        if recovery is not None and recovery.kind == "point":
+            # It replaces all volumes, so other steps would be undone by it.
+            return f"restore a backup on another node with {others[-1]}"
     goal = "restore a backup on another node"
     if not files:
         return f"{goal} with {', and '.join(others)}{''.join(notes)}"
@@ -145,7 +148,7 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
 def _find_reachable(state: State, volume: Volume) -> Recovery | None:
     """Backups in a directory are usually on the volume's own node. They are restored as a file, which WAL cannot be."""
     recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
-    return None if recovery is None or (recovery.directory and recovery.kind != "archive") else recovery
+    return None if recovery is None or (recovery.directory and recovery.kind in ("files", "dump")) else recovery
 
 
 def _suggest_steps(

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
-from consensus.apply import address, copy_record, reboot, second_factor, volume_group
+from consensus.apply import address, backup_policy, copy_record, reboot, restore, second_factor, volume_group
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
@@ -30,13 +32,16 @@ RENEWED = (
 """The fields of the cluster's row that are the new cluster's own. All others are settings, and come from the backup."""
 
 
-def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s: float) -> Image:
+def restore_image(
+    image: Image, cluster: Cluster, *, admin: User | None, time_s: float, prepare: Callable[[Draft], None] | None = None
+) -> Image:
     """Return the state of `image` as that of the new cluster `cluster`, at the next index.
 
     The old nodes are removed, and their tasks wait for new nodes under new task ids. The old cluster's sessions and
     events are dropped: event ids contain the cluster's epoch, which is a new one. So are its join tokens and the
     certificates that it signed, which belong to the old CA. Images stay listed, without nodes that hold them. `admin`
     replaces the user of the same id, if it is given, and that user's API keys and second factor are removed.
+    `prepare` makes further changes at the end.
 
     Raises:
         ValueError: the backup's cluster was not founded yet.
@@ -69,6 +74,8 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
         draft.delete(VolumeAdoption, volume)
     copy_record.forget_cluster(draft, before.id)
     volume_group.forget_cluster(draft)
+    restore.forget_cluster(draft)
+    backup_policy.forget_cluster(draft)
     # New nodes may get the names of the old ones, and nobody has ordered their reboot.
     reboot.forget(draft)
     address.suspend_all(draft)
@@ -79,6 +86,8 @@ def restore_image(image: Image, cluster: Cluster, *, admin: User | None, time_s:
         draft.put(admin)
         second_factor.forget(draft, admin.id)
         users.revoke_keys(draft, users.find_keys(draft.state, admin.id))
+    if prepare is not None:
+        prepare(draft)
     newest = image.history.events[-1].position if image.history.events else image.history.forgotten
     return Image(
         index=index,

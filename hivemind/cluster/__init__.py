@@ -9,6 +9,7 @@ traffic_replica.py    the replica with this node's own observations, by which it
 view.py               leader, voters and members, for the API
 forwarding.py         proposals on their way to the leader; leader_calls.py: ends calls to a former leader
 orchestrator_deps.py  Raft, gossip and containers, as the orchestrator needs them
+own_daemon.py         calls a daemon from its own machine, without a login
 clock_watch.py        compares this node's clock with the others
 reversion_watch.py    reports the nodes whose log went back to an earlier state
 state_check.py        compares the replicas of all nodes, and replaces one that differs

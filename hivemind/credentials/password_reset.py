@@ -24,14 +24,11 @@ from consensus.outcomes import Refusal
 from consensus.queries.second_factors import find_second_factor
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster import known_peers
-from hivemind.peer.client import call_once
-from hivemind.peer.identity import Identity
-from runtime.peers.errors import PeerRefusal, PeerUnreachable
+from hivemind.cluster.own_daemon import call_own_daemon
+from runtime.peers.errors import PeerRefusal
 
 SERVICE = "user.reset_password"
 _PASSWORD_BYTES = 15
-_TIMEOUT_S = 20.0
 
 
 class _Request(Struct, frozen=True):
@@ -94,18 +91,6 @@ async def reset(data_dir: Path, username: str) -> str:
         PeerRefusal: there is no such user, or no leader.
         IdentityMissing, IdentityBroken: `data_dir` is not that of a member, or cannot be read.
     """
-    identity = Identity.load(data_dir)
-    places = [(address, port) for name, address, port in known_peers.load(data_dir) if name == identity.node_id]
-    # This machine may not reach its daemon by the address that other nodes use.
-    places += [(loopback, port) for _, port in places for loopback in ("127.0.0.1", "::1")]
     password = secrets.token_urlsafe(_PASSWORD_BYTES)
-    request = msgspec.to_builtins(_Request(username, password))
-    for place in places:
-        try:
-            await call_once(identity, identity.node_id, place, SERVICE, request, timeout_s=_TIMEOUT_S)
-        except PeerUnreachable as error:
-            if error.ambiguous:
-                raise
-        else:
-            return password
-    raise PeerUnreachable(identity.node_id, f"its daemon does not answer: start it with {data_dir}, and try again")
+    await call_own_daemon(data_dir, SERVICE, msgspec.to_builtins(_Request(username, password)))
+    return password

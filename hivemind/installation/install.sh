@@ -32,6 +32,12 @@ daemon does not rejoin its cluster, the machine goes back to the previous versio
   --advertise IP    the address at which other nodes reach this machine, if that is not on its default route
   --found           start a new cluster, with this machine as its first
   --config FILE     settings for the daemon, instead of these three
+  --restore LOCATION  restore a lost cluster from its backups, in a directory or s3://BUCKET/PREFIX; with:
+      --passphrase-file FILE
+      --s3-endpoint URL, --s3-region NAME, --s3-access-key-id ID, --s3-secret-key-file FILE, --s3-addressing-style STYLE
+      --point ID|TIME   restore the recovery points of that time, instead of the newest data
+      --cluster ID      the cluster to restore, if the location has several
+      --rehearsal       only test the restore: suspend everything that reaches outside the cluster
   --pool-disk DISK  format this empty disk, such as /dev/sdb, for the storage pool; databases commit faster there
   --no-engine       do not install Docker; without an engine, the commands of apps run on the machine itself
   --program SOURCE  the program's archive, or the address of a node that gives it
@@ -45,7 +51,7 @@ daemon does not rejoin its cluster, the machine goes back to the previous versio
                     volumes and the storage pool stay
   --force           remove the program without leaving the cluster
 
-Without --token, --found and --config, a new machine gets only the command line.
+Without --token, --found, --restore and --config, a new machine gets only the command line.
 END
 }
 
@@ -74,10 +80,11 @@ quietly() {
 
 main() {
   token=${HIVEMIND_JOIN_TOKEN-} config='' found='' engine=1 program='' dry='' remove='' purge='' force=''
-  only_check='' only_packages='' pool_disk='' lenient='' rollback=1 on_trial=''
+  only_check='' only_packages='' pool_disk='' lenient='' rollback=1 on_trial='' restore='' restore_options=''
   while [ $# -gt 0 ]; do
     case $1 in
-    --token | --join | --advertise | --config | --program | --pool-disk)
+    --token | --join | --advertise | --config | --program | --pool-disk | --restore | --passphrase-file | --point | \
+      --cluster | --s3-endpoint | --s3-region | --s3-access-key-id | --s3-secret-key-file | --s3-addressing-style)
       [ $# -ge 2 ] && [ "$2" ] || fail "$1: expected a value"
       case $1 in
       --token) token=$2 ;;
@@ -86,10 +93,13 @@ main() {
       --config) config=$2 ;;
       --program) program=$2 ;;
       --pool-disk) pool_disk=$2 ;;
+      --restore) restore=$2 ;;
+      *) add_restore_option "$1" "$2" ;;
       esac
       shift
       ;;
     --found) found=1 ;;
+    --rehearsal) restore_options="$restore_options $1" ;;
     --no-engine) engine='' ;;
     --check) only_check=1 ;;
     --only-packages) only_packages=1 ;;
@@ -109,7 +119,7 @@ main() {
     uninstall
     exit
   fi
-  node=$config$found$token
+  node=$config$found$token$restore
   check_system
   if [ "$only_check" ]; then
     say "$system passes the checks."
@@ -122,10 +132,33 @@ main() {
   if [ "$node" ]; then start_engine; fi
   if [ "$only_packages" ]; then exit; fi
   install_program
-  if [ "$node" ]; then write_settings; fi
+  if [ "$node" ] && [ -z "$restore" ]; then write_settings; fi
   if [ "$pool_disk" ]; then make_pool_disk; fi
   start
-  if [ "$node" ] && [ -z "$member$pool_disk" ]; then offer_pool_disk; fi
+  if [ "$restore" ] && has_systemd; then run "$link" admin wait-restored --config "$settings"; fi
+  if [ "$node" ] && [ -z "$member$pool_disk$restore" ]; then offer_pool_disk; fi
+}
+
+# POSIX sh has no arrays, so the options of `admin restore` are collected as quoted words.
+add_restore_option() {
+  case $1 in *-file) [ -r "$2" ] || fail "$1: $2 cannot be read" ;; esac
+  restore_options="$restore_options $1 '$(printf %s "$2" | sed "s/'/'\\\\''/g")'"
+}
+
+check_restore() {
+  [ "$restore" ] || fail "expected --restore LOCATION with$restore_options"
+  [ -z "$token$found$remove" ] || fail "--restore excludes --token, --found, --uninstall and --purge"
+  case $restore in s3://?*) ;; *) [ -d "$restore" ] ||
+    fail "--restore: expected a directory or s3://BUCKET/PREFIX, got $restore" ;;
+  esac
+  case $restore_options in *" --passphrase-file "*) ;; *) fail "--restore needs --passphrase-file FILE" ;; esac
+}
+
+# Creates the node's files with the program $1. That refuses a cluster in use, so it precedes the switch of versions.
+restore_cluster() {
+  write_settings
+  eval "set -- \"\$1\" admin restore $restore_options"
+  run "$@" --config "$settings" -- "$restore"
 }
 
 check_options() {
@@ -136,6 +169,7 @@ check_options() {
       "\`hivemind leave\` and \`apt remove hivemind\`"
   fi
   [ -z "$remove" ] || [ -z "$only_check" ] || fail "--check excludes --uninstall and --purge; see --dry-run"
+  [ -z "$restore$restore_options" ] || check_restore
   [ "$remove" ] && return
   case "${config:+1}${found:+1}${token:+1}" in
   '' | 1) ;;
@@ -409,6 +443,7 @@ start_engine() {
 install_program() {
   if [ "$dry" ]; then
     say "would install: the program from $program, into $folder"
+    if [ "$restore" ]; then restore_cluster "$link"; fi
     return
   fi
   if [ "$rollback" ] && is_active hivemind-swap.service; then
@@ -428,6 +463,7 @@ install_program() {
   "$home/bin/hivemind" --version >/dev/null || fail "the program does not run on this machine"
   # With SELinux, the files have inherited the label of libraries, and systemd starts no program with that label.
   if has restorecon; then quietly restorecon -R "$folder" || warn "the SELinux labels of $folder may be wrong"; fi
+  if [ "$restore" ]; then restore_cluster "$home/bin/hivemind"; fi
   before=$(readlink "$folder/current" || true)
   if can_roll_back; then
     on_trial=1
@@ -566,7 +602,7 @@ explain_use() {
 is_pool_disk() { [ "$(findmnt -no SOURCE --mountpoint "$pool_mount")" = "$(readlink -f "$pool_disk")" ]; }
 
 check_pool_disk() {
-  [ "$config$found$token" ] || [ -e "$settings" ] || fail "--pool-disk needs a node: add --token, --found or --config"
+  [ "$config$found$token$restore" ] || [ -e "$settings" ] || fail "--pool-disk needs a node: add --token, --found or --config"
   is_pool_disk && return
   if has_pool || has_setting 'pool.dir"?:' || grep -qs " $pool_mount " "$fstab"; then
     fail "--pool-disk: this node has a storage pool, or a place for it: see \`hivemind help storage-pool\`"

@@ -31,9 +31,13 @@ class StartAsLearner(Struct, frozen=True, tag="Learn"):
 
 
 class StartFromBackup(Struct, frozen=True, tag="Restored", omit_defaults=True):
-    """Start Raft on the log that was made from a backup of the cluster `previous`, and become the only member."""
+    """Start Raft on the log that was made from a backup of the cluster `previous`, and become the only member.
+
+    The node gets `labels`, so that apps which selected the lost nodes can run on it.
+    """
 
     previous: str = ""
+    labels: dict[str, str] = {}
 
 
 FirstSteps = StartAsFounder | StartAsLearner | StartFromBackup

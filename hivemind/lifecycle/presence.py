@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
-from consensus.commands import AddNode, SetNodeStatus, StartNode
+from consensus.commands import AddNode, LabelNode, SetNodeStatus, StartNode
 from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeFacts, NodeStatus
 from consensus.outcomes import Refusal
@@ -84,6 +84,8 @@ class Presence:
             await insist(self._proposer, steps.command)
         if isinstance(steps, StartAsFounder | StartFromBackup):
             await insist(self._proposer, AddNode(node_id=self._node_id, facts=self._facts))
+        if isinstance(steps, StartFromBackup) and steps.labels:
+            await insist(self._proposer, LabelNode(self._node_id, steps.labels))
         # Clients choose among the ready nodes, and connect to them at once.
         await serving.wait()
         await caught_up()

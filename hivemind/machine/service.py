@@ -75,6 +75,13 @@ def install(config: Path) -> DaemonConfig:
     return settings
 
 
+def stop_daemon(pid: int) -> None:
+    """Stop the service, whose daemon must be the process `pid`. Raises ServiceError."""
+    if not _SYSTEMD_RUNS.is_dir() or _property("MainPID") != str(pid):
+        raise ServiceError(f"a daemon uses the data directory (pid {pid}): stop it first")
+    _systemctl("stop", NAME)
+
+
 def uninstall() -> None:
     """Stops the service, its DNS standby and its keepalived, and removes the unit. The settings and the data stay.
 

@@ -40,6 +40,7 @@ from hivemind.node.network_parts import NetworkParts
 from hivemind.node.node_metrics import make_metrics
 from hivemind.node.pipeline_parts import PipelineParts
 from hivemind.node.proxy_parts import ProxyParts
+from hivemind.node.recovery_parts import RecoveryParts
 from hivemind.observability.address_metrics import collect_address_metrics
 from hivemind.observability.export_metrics import of_exports
 from hivemind.orchestrator.config import OrchestratorConfig
@@ -167,6 +168,7 @@ class Parts:
             collect=partial(collect_contents, deps),
             store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
         )
+        self._recovery = RecoveryParts(core, self.containers.repositories.open, self.images.content, keys.member_keys)
         self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, LeaderRaft(core.raft))
         self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
         self._reference_watcher = ReferenceWatcher(
@@ -229,6 +231,7 @@ class Parts:
             *self.containers.list_parts(),
             *self.certificates.list_parts(),
             *self.images.list_parts(),
+            *self._recovery.list_parts(),
             *self.pipelines.list_parts(),
             *self.proxy.list_parts(),
             *self.addresses.list_parts(),

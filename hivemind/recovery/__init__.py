@@ -1,4 +1,4 @@
-"""A cluster's state outside a running daemon.
+"""Backs up, restores and repairs a cluster's state.
 
 offline.py    describes and backs up a stopped node, or makes it lead alone
 repairs.py    takes an entry out of a stopped node's log, or a row out of its state
@@ -6,4 +6,14 @@ backup_file.py  reads and describes a backup
 restoring.py  begins a new cluster with a backup
 export/       lists, verifies and extracts the backups of volumes
 lacks.py      lists what is missing after a restore or a recovery, and the commands that bring it back
+
+The whole cluster in a backup repository:
+
+saved_states.py       the format and retention of states; portable_settings.py: the daemon settings in them
+state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
+incarnations.py       pure: which cluster to restore, and whether two copies of it run
+cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
+cluster_restore.py    creates the node; unused_node.py: replaces the empty cluster of a plain install
+lost_images.py        reloads the images that no node holds
+progress.py           reports how far the restore has come
 """

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
 from msgspec import Struct
 from nacl.exceptions import CryptoError
 
+from consensus.model.affinity import Term, parse_affinity
 from consensus.model.cloud_machine import MachinePhase
+from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.versions import version_id
 from consensus.model.volume import FOLDER_IMAGES, Volume
 from consensus.queries import sealed
 from consensus.queries.recovery import find_recovery, format_archive_restore
+from consensus.queries.stack_backups import list_stacks, list_uncovered
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
 
@@ -35,14 +38,9 @@ def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[L
     for _, image in sorted(state.cluster_images.items()):
         version = image.current
         if version is not None and not any(holder in remaining for holder in version.holders):
-            what = f"image {image.name} in namespace {image.namespace}"
-            if image.name.startswith(FOLDER_IMAGES):
-                yield Lack(what, "hivemind stack deploy    # in the project's folder")
-            elif version.made_from:
-                build = _command("image build -t", image.name, "FOLDER", namespace=image.namespace)
-                yield Lack(what, f"{build}    # for a stack: hivemind stack deploy")
-            else:
-                yield Lack(what, _command("image push", image.name, namespace=image.namespace))
+            lack = _describe_image(image, version)
+            automatic = "hivemind image held    # it is reloaded automatically from the backup repository"
+            yield lack if state.backup_policy is None else Lack(lack.what, automatic)
     for _, node in sorted(state.nodes.items()):
         if node.id in remaining:
             continue
@@ -50,6 +48,48 @@ def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[L
             yield Lack(f"the labels of node {node.id}", _command("node label NODE", *labels))
         if taints := [f"{t.key}={t.value}:{t.effect}" if t.value else f"{t.key}:{t.effect}" for t in node.taints]:
             yield Lack(f"the taints of node {node.id}", _command("node taint NODE", *taints))
+
+
+def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[str]) -> Iterator[Lack]:
+    """List the data that a new cluster lacks, although its repository restores `volumes` and has these image blobs."""
+    for name, volume in sorted(state.volumes.items()):
+        if volume.is_bound and volume.node_id is not None and name not in volumes:
+            if volume.type == "local" and find_recovery(state, volume, without_node=True, is_outdated=True) is None:
+                what = f"the data of volume {short(name)} in namespace {volume.namespace}, which has no complete backup"
+                reset = _command("volume reset", short(name), namespace=volume.namespace)
+                yield Lack(what, f"{_command('backup ls', volume.namespace)}    # or, to start empty: {reset}")
+            else:
+                yield _describe_volume(state, volume)
+    for stack in list_stacks(state):
+        for path in (what for what, _ in list_uncovered(state, stack) if what.startswith("/")):
+            yield Lack(f"the host path {path} of stack {stack}", f"cp -a YOUR_COPY {shlex.quote(path)}")
+    for _, image in sorted(state.cluster_images.items()):
+        if image.current is not None and any(digest not in blobs for digest in image.current.blobs):
+            yield _describe_image(image, image.current)
+    for address in () if state.is_rehearsal else sorted(state.addresses):
+        yield Lack(f"the floating address {address}, which is suspended", _command("address create", address))
+
+
+def list_unplaceable(state: State, labels: Mapping[str, str]) -> Iterator[Lack]:
+    """List the apps whose constraints rule out a node with `labels`. Its architecture is not known yet."""
+    for name, app in sorted(state.apps.items()):
+        terms: Sequence[Term] = ()
+        # An app with an invalid constraint did not run before, either.
+        with suppress(ValueError):
+            terms = parse_affinity(app.spec.node_affinity or "")
+        if not all(term.holds(labels) for term in terms if term.key != "node.arch"):
+            what = f"a node for app {name}, which needs {app.spec.node_affinity}"
+            yield Lack(what, "hivemind cluster token    # add such a node, or deploy the app without the constraint")
+
+
+def _describe_image(image: ClusterImage, version: ImageVersion) -> Lack:
+    what = f"image {image.name} in namespace {image.namespace}"
+    if image.name.startswith(FOLDER_IMAGES):
+        return Lack(what, "hivemind stack deploy    # in the project's folder")
+    if version.made_from:
+        build = _command("image build -t", image.name, "FOLDER", namespace=image.namespace)
+        return Lack(what, f"{build}    # for a stack: hivemind stack deploy")
+    return Lack(what, _command("image push", image.name, namespace=image.namespace))
 
 
 def _describe_volume(state: State, volume: Volume) -> Lack:
@@ -61,20 +101,22 @@ def _describe_volume(state: State, volume: Volume) -> Lack:
     recovery = find_recovery(state, volume, without_node=True, is_outdated=True)
     remark = f"or, if its machine joins again: {command('volume kept', 'ls')}"
     from_file = command("volume restore", name, "FILE", "--node", "NODE")
-    if recovery is not None and recovery.schedule.last_good is None:
+    if recovery is not None and recovery.schedule is not None and recovery.schedule.last_good is None:
         remark = f"if the schedule has made no backup: {from_file}; {remark}"
     if recovery is None:
         first = from_file
     elif recovery.kind == "archive":
         first = format_archive_restore(recovery.database, volume.namespace)
         remark = f"to the last second of {recovery.source}; {remark}"
+    elif recovery.kind == "point":
+        first = _command("backup restore", volume.namespace)
     elif recovery.kind == "files":
-        first = command("volume backup-schedule restore", short(recovery.schedule.name), "--node", "NODE")
+        first = command("volume backup-schedule restore", recovery.schedule_name, "--node", "NODE")
     else:
         # The app loads a dump, and needs a volume to start.
         first, load = (
             command("volume reset", name),
-            command("volume backup-schedule restore", short(recovery.schedule.name)),
+            command("volume backup-schedule restore", recovery.schedule_name),
         )
         remark = f"and once its app runs: {load}; {remark}"
     return Lack(what, f"{first}    # {remark}")
@@ -114,6 +156,8 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
             yield Lack(
                 f"the password of volume {name}", f"{command}    # then create it again; the server keeps the data"
             )
+    if (policy := state.backup_policy) is not None and not _opens(policy.access.key_sealed, member_keys):
+        yield Lack("the key of the backup repository", "hivemind backup init LOCATION --passphrase-file FILE")
     for name, schedule in sorted(state.backup_schedules.items()):
         spec, volume = schedule.spec, state.volumes.get(schedule.spec.volume)
         options = []

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import shutil
 import time
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.auth.passwords import Argon2Hasher
+from consensus.apply.draft import Draft
+from consensus.model.cluster import Cluster
 from consensus.model.network import Network
 from consensus.raft import offline
 from consensus.replica import snapshot
 from consensus.replica.restoring import restore_image
+from consensus.store.state import State
 from hivemind.interruptible import run_interruptible
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.first_steps import StartFromBackup
@@ -46,6 +51,20 @@ class Restoration(Struct, frozen=True, kw_only=True):
     lacks: list[Lack]
 
 
+class NewCluster(Struct, frozen=True):
+    """A cluster that is not on disk yet. `before` is the state in the backup, and `image` has the first new one."""
+
+    before: State
+    image: snapshot.Image
+    identity: Identity
+    admin_password: str | None
+
+    @property
+    def previous(self) -> Cluster:
+        assert self.before.cluster is not None
+        return self.before.cluster
+
+
 def restore(
     file: Path, data_dir: Path, *, node_id: str, key_from: Path | None = None, reset_admin: bool = False
 ) -> Restoration:
@@ -63,38 +82,57 @@ def restore(
         StorageMisused, IdentityBroken, IdentityMissing, OSError
     """
     backup, image = backup_file.read(file)
-    before = image.state.cluster
-    if before is None:
+    if image.state.cluster is None:
         raise ValueError(f"{file}: its cluster was not founded yet, so there is nothing to restore")
     if (data_dir / "identity").exists():
         raise ValueError(f"{data_dir} already has a node: expected an empty directory")
     member_keys = () if key_from is None else Identity.load_copy(key_from).member_keys
+    new = make_cluster(replace(image, index=backup.header.index), node_id, member_keys, reset_admin=reset_admin)
+    write_node(new, data_dir, term=backup.header.term + 1, labels={})
+    return summarize(new, backup_file.find_date_s(image), list_lost_with_nodes(image.state, remaining=()))
+
+
+def make_cluster(
+    image: snapshot.Image,
+    node_id: str,
+    member_keys: tuple[bytes, ...],
+    *,
+    reset_admin: bool,
+    rehearsal: bool = False,
+    prepare: Callable[[Draft], None] | None = None,
+) -> NewCluster:
+    """Found a cluster in memory; see `restore_image`. Raises ValueError."""
     founding = run_interruptible(_found, node_id, member_keys)
-    cluster = founding.command.cluster
+    cluster = replace(founding.command.cluster, rehearsal=rehearsal)
     admin = founding.command.admin if reset_admin else None
-    state, date_s = image.state, backup_file.find_date_s(image)
-    image = restore_image(image, cluster, admin=admin, time_s=time.time())
+    first = restore_image(image, cluster, admin=admin, time_s=time.time(), prepare=prepare)
+    return NewCluster(image.state, first, founding.identity, founding.admin_password if reset_admin else None)
+
+
+def write_node(new: NewCluster, data_dir: Path, *, term: int, labels: dict[str, str]) -> None:
+    """Raises StorageMisused, OSError."""
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if isinstance(first_steps.load(data_dir), StartFromBackup):
         # An earlier restore was interrupted, such as by a full disk: a whole one has an identity.
         shutil.rmtree(data_dir / "raft", ignore_errors=True)
-    first_steps.save(data_dir, StartFromBackup(before.id))
-    offline.begin(
-        data_dir / "raft", node_id, snapshot.encode(image), index=backup.header.index + 1, term=backup.header.term + 1
-    )
-    founding.identity.save(data_dir)
+    first_steps.save(data_dir, StartFromBackup(new.previous.id, labels))
+    offline.begin(data_dir / "raft", new.identity.node_id, snapshot.encode(new.image), index=new.image.index, term=term)
+    new.identity.save(data_dir)
+
+
+def summarize(new: NewCluster, date_s: float, lost: Iterable[Lack]) -> Restoration:
     return Restoration(
-        cluster=cluster.id,
-        previous_cluster=before.id,
-        node_id=node_id,
-        index=backup.header.index,
+        cluster=new.identity.cluster_id,
+        previous_cluster=new.previous.id,
+        node_id=new.identity.node_id,
+        index=new.image.index - 1,
         date_s=date_s,
-        apps=len(image.state.apps),
-        users=len(image.state.users),
-        admin_password=founding.admin_password if reset_admin else None,
-        network=before.network,
-        unreadable=list(list_unreadable(state, founding.identity.member_keys)),
-        lacks=[*list_lost_with_nodes(state, remaining=()), *list_lost_with_identity(state)],
+        apps=len(new.image.state.apps),
+        users=len(new.image.state.users),
+        admin_password=new.admin_password,
+        network=new.previous.network,
+        unreadable=list(list_unreadable(new.before, new.identity.member_keys)),
+        lacks=[*lost, *list_lost_with_identity(new.before)],
     )
 
 

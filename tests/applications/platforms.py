@@ -162,6 +162,13 @@ class Hivemind(Platform):
         else:
             self._deploy(type(application))
 
+    def destroy(self) -> None:
+        """Power off all hosts, and erase their disks."""
+        for host in self.lab.hosts:
+            host.kill_host()
+            for disk in (host.folder / "docker", host.folder / "containerd", self.cluster.node(host.number).data_dir):
+                shutil.rmtree(disk)
+
     def get(self, path: str, **query: str) -> Any:
         """The daemons have the default rate limit, which long waits reach."""
         with self.cluster.client(1, timeout_s=WAIT_S) as client:

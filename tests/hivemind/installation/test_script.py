@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from hivemind.cli.commands.admin.restore import restore
 from hivemind.config import load
 from hivemind.installation.program import index, libraries
 from hivemind.installation.script import script
@@ -36,6 +37,14 @@ def test_a_dry_run_names_the_steps(shell: str, tmp_path: Path) -> None:
     assert "would write: /etc/hivemind/config.yaml" in done.stderr
     assert TOKEN not in done.stderr
     assert machine.list_changes() == []
+
+
+def test_the_options_of_a_restore_reach_the_program_unchanged(tmp_path: Path) -> None:
+    odd = """ann's  "$HOME" `id` * \\n"""
+    own = [each.opts[0] for each in restore.params if each.name.startswith("s3_") or each.name in ("point", "cluster")]
+    words = [word for flag in (*own, "--passphrase-file") for word in (flag, "/dev/null" if "file" in flag else odd)]
+    done = Machine(tmp_path, "Debian 12").run("--dry-run", "--restore", "s3://b/p", "--rehearsal", *words)
+    assert f"admin restore --rehearsal {' '.join(words)} --config /etc/hivemind/config.yaml -- s3://b/p" in done.stderr
 
 
 def test_an_installed_node_keeps_its_settings(tmp_path: Path) -> None:
@@ -68,6 +77,11 @@ def test_settings_of_a_machine_that_joins_again(tmp_path: Path) -> None:
         (["--token", TOKEN, "--found"], "--token, --found and --config exclude each other"),
         (["--config", "/no/file"], "--config: /no/file cannot be read"),
         (["--check", "--purge"], "--check excludes --uninstall and --purge"),
+        (["--rehearsal"], "expected --restore LOCATION with --rehearsal"),
+        (["--restore", "s3://b"], "--restore needs --passphrase-file"),
+        (["--restore", "/no/folder"], "--restore: expected a directory or s3://"),
+        (["--restore", "s3://b", "--passphrase-file", "/no/file"], "--passphrase-file: /no/file cannot be read"),
+        (["--restore", "s3://b", "--token", TOKEN], "--restore excludes --token"),
         (["--tokn", TOKEN], "unknown option --tokn"),
     ],
 )

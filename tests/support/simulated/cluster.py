@@ -250,7 +250,8 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
 
     async def read_late(stream: TlsStream, expected_bytes: int = 0) -> bytes:
         await trio.lowlevel.wait_readable(stream.transport_stream.socket)
-        await trio.sleep(current_node.get().lag_s)
+        # Commands on a node's machine use the peer channel, too.
+        await trio.sleep(node.lag_s if (node := current_node.get(None)) else 0)
         return await read(stream)
 
     def open_without_mount(memory: memory_folder.MemoryFolder) -> Path:

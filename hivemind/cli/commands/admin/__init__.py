@@ -4,11 +4,11 @@ admin.py     ``hivemind admin …``: cluster settings, backups and recovery
 config.py    ``hivemind admin config …``: cluster-wide settings
 daemon.py    ``hivemind daemon``, with a flag for each setting in `hivemind.settings`
 doctor.py    ``hivemind doctor``
-files.py     ``hivemind admin backup | restore | recover | inspect | ca``: commands for backup files and data
-             directories
+files.py     ``hivemind admin backup | recover | inspect | ca``: commands for backup files and data directories
 linux.py     ends the commands for a node's machine on macOS and Windows
 password.py  ``hivemind admin reset-password``
 repairs.py   ``hivemind admin skip-entry | drop-row | renew``: repairs of a stopped node that does not start
+restore.py   ``hivemind admin restore``; wait_restored.py: ``hivemind admin wait-restored``
 service.py   ``hivemind admin install-service`` and ``uninstall-service``: the daemon under systemd
 unfence.py   ``hivemind admin unfence``: lets a writer serve while the cluster has no leader
 """

@@ -1,11 +1,9 @@
-"""``hivemind admin backup | restore | recover | inspect | ca``: commands for backup files and data directories."""
+"""``hivemind admin backup | recover | inspect | ca``: commands for backup files and data directories."""
 
 from __future__ import annotations
 
 import os
-import socket
 import sys
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -46,7 +44,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
 
     The backup is a checksummed copy of the state at one log index. It does not include the contents of volumes. Secrets
     stay encrypted: keep a copy of the directory `identity` from a node's data directory, whose key decrypts them
-    (`admin restore --key-from`).
+    (`admin restore --key-from`). `backup init` backs up all of this automatically.
     """
     from hivemind.recovery import backup_file
 
@@ -75,60 +73,6 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
 
 
 @click.command()
-@_FILE
-@click.option(
-    "--data-dir",
-    required=True,
-    type=click.Path(file_okay=False, path_type=Path),
-    help="Empty directory to create the node in.",
-)
-@click.option("--name", help="ID of the new cluster's first node (default: derived from the hostname).")
-@make_data_dir_option(
-    "--key-from",
-    required=False,
-    text="Data directory of a node of the old cluster, or a copy of its `identity`; the key decrypts the secrets.",
-)
-@click.option("--reset-admin-password", is_flag=True, help="Generate a new admin password, and print it.")
-def restore(file: Path, data_dir: Path, name: str | None, key_from: Path | None, reset_admin_password: bool) -> None:
-    """Create a new cluster from the backup FILE.
-
-    The command creates the data directory of the first node; start its daemon afterwards. Apps, users, services,
-    settings and all other state are restored. The old nodes are not: their containers are scheduled again on the new
-    nodes. The CA and the join token are new, and users must log in again. Stop the old cluster on all machines where
-    the new one publishes ports. The command lists what the new cluster lacks, such as images and the data of volumes.
-    """
-    require_linux()
-    from consensus.encoding.timestamp import format_utc
-    from consensus.model.quantity import duration_text
-    from hivemind.config import generated_name
-    from hivemind.recovery import backup_file, restoring
-    from hivemind.settings import NODE_ID
-    from runtime.peers.errors import IdentityBroken, IdentityMissing
-
-    node_id = name or generated_name(socket.gethostname())
-    if not NODE_ID.fullmatch(node_id):
-        raise click.BadParameter(f"expected an id of a-z, 0-9, '.' and '-', got {node_id!r}", param_hint="--name")
-    try:
-        done = restoring.restore(file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin_password)
-    except (*backup_file.PROBLEMS, IdentityBroken, IdentityMissing) as error:
-        _fail(error)
-    click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
-    date, age = format_utc(done.date_s)[:16].replace("T", " "), duration_text(max(1.0, time.time() - done.date_s))
-    click.echo(f"The backup is from {date} UTC, {age} ago. Later changes are lost, also those of passwords.")
-    ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
-    click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
-    if key_from is None:
-        click.echo(f"The secrets of cluster {done.previous_cluster} cannot be decrypted without --key-from.")
-    elif done.unreadable:
-        click.echo(f"Some values were encrypted with a later key than those in {key_from}.")
-    _show_lacks([*done.unreadable, *done.lacks])
-    click.echo(f"Start the node:  hivemind daemon --data-dir {data_dir}")
-    click.echo("Add more nodes:  hivemind cluster token")
-    if done.admin_password is not None:
-        click.echo(f"Admin password (shown only now): {done.admin_password}")
-
-
-@click.command()
 @make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def recover(data_dir: Path, yes: bool) -> None:
@@ -147,7 +91,7 @@ def recover(data_dir: Path, yes: bool) -> None:
     with report_problems():
         recovered = offline.recover(data_dir)
     show("table", recovered.summary)
-    _show_lacks(recovered.elsewhere)
+    show_lacks(recovered.elsewhere)
     warn_of_entries(recovered.failed, data_dir)
 
 
@@ -189,9 +133,9 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
     try:
         identity = Identity.load(data_dir or default_data_dir())
     except IdentityMissing as error:
-        _fail(f"{error}: run this command on a node, or name its data directory by --data-dir")
+        fail(f"{error}: run this command on a node, or name its data directory by --data-dir")
     except IdentityBroken as error:
-        _fail(error)
+        fail(error)
     else:
         click.echo(
             pinning.fingerprint(identity.ca_pems[0]) if fingerprint else "".join(identity.ca_pems), nl=fingerprint
@@ -213,7 +157,7 @@ def report_problems() -> Iterator[None]:
     try:
         yield
     except PROBLEMS as error:
-        _fail(error)
+        fail(error)
     finally:
         structlog.configure(processors=before)
 
@@ -228,13 +172,13 @@ def warn_of_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
         click.echo(f"warning: {len(failed) - _ENTRIES_SHOWN} more entries cannot be applied", err=True)
 
 
-def _show_lacks(lacks: Sequence[Lack]) -> None:
+def show_lacks(lacks: Sequence[Lack]) -> None:
     if lacks:
         click.echo("The cluster lacks the following. Once its nodes run, these commands bring it back:")
     for lack in lacks:
         click.echo(f"- {lack.what}\n    {lack.command}")
 
 
-def _fail(error: Exception | str) -> NoReturn:
+def fail(error: Exception | str) -> NoReturn:
     click.echo(f"hivemind: {error}", err=True)
     sys.exit(Exit.GENERAL)

@@ -39,6 +39,7 @@ export const REMEDIES = {
   "clock-wrong": ["Set the machine's clock, and turn on a time service there.", "nodes"],
   "daemon-restarting": ["Read the daemon's log on the machine: journalctl -u hivemind. The alert ends when the daemon has run for five minutes.", "nodes"],
   "out-of-memory": ["Give the node's apps memory limits, or the machine more memory. Then acknowledge the alert.", "nodes"],
+  "rehearsal": ["Check your stacks and their data, and then delete this server.", "stacks"],
   "unresolved-secret": ["Change the password or key in the application, and then deploy the new value.", ""],
   "owner-lost": ["Check the object's settings, and adopt it.", "owners"],
   "pool-failed": ["Repair or replace the disk with the node's storage pool. Volumes with copies go on at other nodes.", "volumes"],

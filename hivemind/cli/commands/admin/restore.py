@@ -1,0 +1,207 @@
+"""``hivemind admin restore``: creates a new cluster from a backup repository, or from a file with the state."""
+
+from __future__ import annotations
+
+import socket
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.admin.files import fail, make_data_dir_option, report_problems, show_lacks
+from hivemind.cli.commands.admin.linux import require_linux
+from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option, point_option
+from hivemind.interruptible import run_interruptible
+from hivemind.terminal.remarks import warn
+
+if TYPE_CHECKING:
+    from hivemind.recovery.cluster_plan import ClusterPlan
+    from hivemind.recovery.restoring import Restoration
+
+CONFIG_OPTION = click.option(
+    "--config",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="The daemon's config file, which may set the data directory and the node's name.",
+)
+
+
+@click.command()
+@click.argument("file", metavar="LOCATION|FILE")
+@click.option(
+    "--data-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Directory to create the node in (default: as for `daemon`).",
+)
+@CONFIG_OPTION
+@click.option("--name", help="ID of the first node (default: the ID of a lost single node, or from the hostname).")
+@passphrase_option(required=False)
+@location_options
+@point_option
+@click.option("--cluster", metavar="ID", help="Cluster to restore, if LOCATION has several.")
+@click.option("--rehearsal", is_flag=True, help="Test the restore: suspend everything that reaches outside.")
+@make_data_dir_option(
+    "--key-from",
+    required=False,
+    text="With FILE: data directory of an old node, or a copy of its `identity`; the key decrypts the secrets.",
+)
+@click.option(
+    "--reset-admin-password", "reset_admin", is_flag=True, help="Generate a new admin password, and print it."
+)
+def restore(
+    file: str,
+    data_dir: Path | None,
+    config: Path | None,
+    name: str | None,
+    key_from: Path | None,
+    reset_admin: bool,
+    **options: Any,
+) -> None:
+    """Recreate a lost cluster from its backups. `./scripts/install --restore` runs this command for you.
+
+    LOCATION is the directory or s3://BUCKET/PREFIX of `backup init`, and restores everything. A FILE from
+    `admin backup` has only the state, without volumes and images.
+
+    The command creates the data directory of the first node; start its daemon afterwards. The CA and the join token
+    are new, and users must log in again. The command lists what the new cluster lacks.
+    """
+    require_linux()
+    data_dir, name = find_node(config, data_dir, name)
+    is_repository = "://" in file or Path(file).is_dir()
+    if is_repository:
+        if key_from is not None:
+            raise click.UsageError("--key-from: expected a FILE; a repository has the keys itself")
+        done = _restore_repository(file, data_dir, config, name, reset_admin, **options)
+    elif any(options.values()):
+        raise click.UsageError(f"LOCATION: expected a directory or s3://BUCKET/PREFIX with these options, got {file!r}")
+    else:
+        done = _restore_file(Path(file), data_dir, name, key_from, reset_admin)
+    show_lacks([*done.unreadable, *done.lacks])
+    if config is None:
+        click.echo(f"Start the node:  systemctl start hivemind, or hivemind daemon --data-dir {data_dir}")
+        if is_repository:
+            click.echo(f"Follow it:       hivemind admin wait-restored --data-dir {data_dir}")
+        click.echo("Add more nodes:  hivemind cluster token")
+    if done.admin_password is not None:
+        click.echo(f"Admin password (shown only now): {done.admin_password}")
+
+
+def find_node(config: Path | None, data_dir: Path | None, name: str | None) -> tuple[Path, str | None]:
+    """Return the data directory and the name that the daemon will use. Raises click.UsageError."""
+    import os
+
+    from hivemind.config import ConfigError, load
+    from hivemind.settings import NODE_ID
+
+    if name and not NODE_ID.fullmatch(name):
+        raise click.BadParameter(f"expected an id of a-z, 0-9, '.' and '-', got {name!r}", param_hint="--name")
+    if data_dir is not None and config is None:
+        return data_dir, name
+    try:
+        settings = load({}, os.environ, config)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
+    return data_dir or settings.data_dir, name or settings.name
+
+
+def _generate_name() -> str:
+    from hivemind.config import generated_name
+
+    return generated_name(socket.gethostname())
+
+
+def _restore_file(
+    file: Path, data_dir: Path, name: str | None, key_from: Path | None, reset_admin: bool
+) -> Restoration:
+    from hivemind.recovery import backup_file, restoring
+    from runtime.peers.errors import IdentityBroken, IdentityMissing
+
+    node_id = name or _generate_name()
+    try:
+        done = restoring.restore(file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin)
+    except (*backup_file.PROBLEMS, IdentityBroken, IdentityMissing) as error:
+        fail(error)
+    _show_state(done)
+    if key_from is None:
+        click.echo(f"The secrets of cluster {done.previous_cluster} cannot be decrypted without --key-from.")
+    elif done.unreadable:
+        click.echo(f"Some values were encrypted with a later key than those in {key_from}.")
+    return done
+
+
+def _restore_repository(
+    location: str,
+    data_dir: Path,
+    config: Path | None,
+    name: str | None,
+    reset_admin: bool,
+    *,
+    passphrase: str | None,
+    point: str | None,
+    cluster: str | None,
+    rehearsal: bool,
+    **s3: Any,
+) -> Restoration:
+    from hivemind.lifecycle.errors import StartupError
+    from hivemind.machine.service import ServiceError
+    from hivemind.node.lockfile import AlreadyRunning
+    from hivemind.recovery import cluster_plan, portable_settings, unused_node
+    from hivemind.recovery.cluster_restore import restore_cluster
+    from runtime.backups.repository.repository import Repository
+    from runtime.volumes.backups.store import StoreError
+
+    if passphrase is None:
+        raise click.UsageError("--passphrase-file is required with LOCATION")
+    given = parse_location(location, s3)
+
+    async def read() -> ClusterPlan:
+        repository = await Repository.unlock(given.open(), passphrase)
+        return await cluster_plan.read_plan(repository, point=point, cluster=cluster)
+
+    with report_problems():
+        try:
+            unused_node.require_unused(data_dir)
+            plan = run_interruptible(read)
+            # Constraints and host path volumes may name the node.
+            lost = list(plan.image.state.nodes)
+            node_id = name or (lost[0] if len(lost) == 1 else _generate_name())
+            done = restore_cluster(
+                plan,
+                data_dir,
+                given.target,
+                given.secret_key,
+                node_id=node_id,
+                rehearsal=rehearsal,
+                reset_admin=reset_admin,
+            )
+        except (StoreError, ServiceError, AlreadyRunning, StartupError) as error:
+            fail(error)
+        unset = plan.saved.settings if config is None else portable_settings.add_missing(plan.saved.settings, config)
+    _show_state(done)
+    _show_stacks(plan)
+    if unset:
+        warn(f"give the daemon these settings of the lost one: {'; '.join(map(': '.join, unset.items()))}")
+    return done
+
+
+def _show_state(done: Restoration) -> None:
+    from consensus.encoding.timestamp import format_utc
+    from consensus.model.quantity import duration_text
+
+    click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
+    date, age = format_utc(done.date_s)[:16].replace("T", " "), duration_text(max(1.0, time.time() - done.date_s))
+    click.echo(f"The backup is from {date} UTC, {age} ago. Later changes are lost, also those of passwords.")
+    ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
+    click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
+
+
+def _show_stacks(plan: ClusterPlan) -> None:
+    from hivemind.recovery.incarnations import format_time
+
+    for stack in plan.stacks:
+        what = "data" if stack.contents is None else "code, secrets and data"
+        databases = ", ".join(each.app for each in stack.volumes if each.replays_wal and each.app)
+        wal = f", and the later commits of database {databases}" if databases else ""
+        click.echo(f"Stack {stack.point.name} gets its {what} of {format_time(stack.point.at_s)}{wal}.")
+    for warning in plan.warnings:
+        warn(warning)

@@ -1,0 +1,79 @@
+"""``hivemind admin wait-restored``: follows a cluster restore on its first node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from hivemind.cli.commands.admin.files import make_data_dir_option
+from hivemind.cli.commands.admin.linux import require_linux
+from hivemind.cli.commands.admin.restore import CONFIG_OPTION, find_node
+from hivemind.interruptible import run_interruptible
+
+if TYPE_CHECKING:
+    from hivemind.recovery.progress import Progress
+
+_POLL_S = 1.0
+
+
+@click.command("wait-restored")
+@make_data_dir_option("--data-dir", required=False, text="Data directory of the node (default: as for `daemon`).")
+@CONFIG_OPTION
+@click.option(
+    "--timeout",
+    type=click.IntRange(min=1),
+    default=180,
+    show_default=True,
+    help="Seconds to wait for the daemon, and for apps to start. The time for fetching data does not count.",
+)
+def wait_restored(data_dir: Path | None, config: Path | None, timeout: int) -> None:
+    """Wait until the stacks of a restored cluster run, and print the time of their data.
+
+    Run the command on the restored node; it needs no login. The restore continues if you interrupt the command.
+    """
+    require_linux()
+    progress = run_interruptible(_follow, find_node(config, data_dir, None)[0], timeout)
+    for stack in progress.stacks:
+        click.echo(f"{stack.name}: {stack.message}")
+    if down := [stack.name for stack in progress.stacks if not stack.is_running]:
+        raise click.ClickException(f"not running: {', '.join(down)}. Log in, and see `hivemind status`")
+    if progress.is_rehearsal:
+        click.echo("The rehearsal succeeded. Log in with your usual password, check your data, and delete this server.")
+    else:
+        click.echo("The cluster is restored. Log in with your usual password, and point your DNS records here.")
+
+
+async def _follow(data_dir: Path, timeout_s: float) -> Progress:
+    import trio
+
+    from hivemind.recovery.progress import fetch_progress
+    from hivemind.terminal.progress import show_bar
+    from runtime.peers.errors import PeerError, PeerTimeout, PeerUnreachable
+
+    shown: dict[str, str] = {}
+    deadline_s = trio.current_time() + timeout_s
+    with show_bar("Restoring stacks") as bar:
+        while True:
+            is_late = trio.current_time() >= deadline_s
+            try:
+                progress = await fetch_progress(data_dir)
+            except PeerError as error:
+                if is_late or not isinstance(error, PeerUnreachable | PeerTimeout):
+                    raise click.ClickException(str(error)) from error
+            else:
+                waiting = [stack for stack in progress.stacks if not stack.is_running]
+                if not progress.is_node_ready:
+                    if is_late:
+                        raise click.ClickException("the node is not ready: see `journalctl -u hivemind`")
+                elif any(stack.is_busy for stack in waiting):
+                    deadline_s = trio.current_time() + timeout_s
+                elif is_late or not waiting:
+                    return progress
+                for stack in waiting:
+                    if shown.get(stack.name) != stack.message:
+                        shown[stack.name] = stack.message
+                        bar.say(f"{stack.name}: {stack.message}")
+                bar.move(len(progress.stacks) - len(waiting), len(progress.stacks), "Restoring stacks")
+            await trio.sleep(_POLL_S)

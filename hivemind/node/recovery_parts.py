@@ -1,0 +1,40 @@
+"""The parts that prepare for the loss of the whole cluster, and that finish its restore."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.node.core import NodeCore
+from hivemind.orchestrator.leading import while_leading
+from hivemind.recovery import portable_settings, progress
+from hivemind.recovery.lost_images import LostImages
+from hivemind.recovery.state_backups import StateBackups
+from runtime.backups.repository.repository import Repository
+from runtime.registry.content import Content
+from runtime.supervision.supervisor import Part
+
+
+class RecoveryParts:
+    def __init__(
+        self, core: NodeCore, open_repository: Callable[[], Repository], content: Content, member_keys: MemberKeys
+    ) -> None:
+        self._fsm, self._raft = core.fsm, LeaderRaft(core.raft)
+        settings = portable_settings.collect(core.config)
+        self._backups = StateBackups(core.fsm, core.leader_proposer, open_repository, content, member_keys, settings)
+        self._images = LostImages(core.node_id, core.fsm, core.leader_proposer, open_repository, content)
+        core.channel.serve(progress.SERVICE, self._serve_progress)
+
+    def list_parts(self) -> list[Part]:
+        return [
+            Part("state-backups", partial(while_leading, self._raft, self._backups.lead), outbound=True),
+            Part("lost-images", partial(while_leading, self._raft, self._images.lead)),
+        ]
+
+    async def _serve_progress(self, _peer: str, _body: object) -> object:
+        measured = progress.measure_progress(self._fsm.state, is_loading_images=self._images.is_loading)
+        return msgspec.to_builtins(measured)

@@ -1,0 +1,159 @@
+"""Reads from a repository what a cluster restore needs: one cluster state, and a recovery point for each stack."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+import msgspec
+from msgspec import Struct
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit, select_point
+from consensus.model.restore import VolumeRestore
+from consensus.model.stack_contents import StackContents, decode_contents
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.recovery import find_archived_until_s
+from consensus.queries.restores import find_volume, list_point_volumes
+from consensus.queries.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.replica.snapshot import Image
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+from hivemind.recovery import saved_states
+from hivemind.recovery.incarnations import choose_cluster, drop_empty, format_time, list_history
+from hivemind.recovery.saved_states import Incarnation, SavedState
+from runtime.backups.images import locate_blobs
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.repository import Repository
+
+History = Sequence[tuple[Incarnation, float]]
+"""See `list_history`."""
+
+
+class StackPlan(Struct, frozen=True):
+    """`contents` is None if the stack keeps the specs and secrets of the cluster state."""
+
+    point: RecoveryPoint
+    volumes: tuple[VolumeRestore, ...]
+    contents: StackContents | None
+
+
+class ClusterPlan(Struct, frozen=True, kw_only=True):
+    """What to restore.
+
+    Attributes:
+        saved_at_s: the Unix time of the state.
+        blobs: the digests of the image blobs in the repository.
+    """
+
+    saved: SavedState
+    image: Image
+    saved_at_s: float
+    stacks: list[StackPlan]
+    blobs: frozenset[str]
+    warnings: list[str]
+
+
+async def read_plan(repository: Repository, *, point: str | None, cluster: str | None) -> ClusterPlan:
+    """Choose the state and the recovery points. A damaged stack is left out with a warning.
+
+    Args:
+        point: ``latest``, a time or a point's id; None also replays the WAL of databases.
+
+    Raises:
+        StoreError: the repository cannot be read.
+        ValueError: `point` or `cluster` selects nothing.
+    """
+    ids, listing = await repository.list_incarnations(), await repository.list_points()
+    found, points = (
+        [one for each in ids if (one := await saved_states.read_incarnation(repository, each))],
+        listing.points,
+    )
+    if cluster is None and not listing.damaged:
+        found = drop_empty(found, {each.incarnation for each in points})
+    history = list_history(found, choose_cluster(found, cluster))
+    until_s = _resolve_time(point, points)
+    history = [(each, min(end_s, until_s)) for each, end_s in history if each.lineage.created_at_s <= until_s]
+    ends_s = {each.lineage.id: end_s for each, end_s in history}
+    points = [each for each in points if each.at_s <= ends_s.get(each.incarnation, -math.inf)]
+    if not points and not any(each.times_s[-1] <= end_s for each, end_s in history):
+        raise ValueError(f"--point: the cluster has no backup at or before {format_time(until_s)}")
+
+    warnings: list[str] = []
+    saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
+    state, blobs, stacks = image.state, frozenset(await locate_blobs(repository)), []
+    # A stack whose points all precede the state, and that the state lacks, was deleted.
+    for name in sorted({*list_stacks(state), *(each.name for each in points if each.at_s > saved_at_s)}):
+        try:
+            chosen = await _find_point(repository, name, history)
+            if chosen is None or _predates_stack(state, chosen):
+                continue
+            await repository.check_point(chosen)
+            volumes = list_point_volumes(chosen, replays_wal=point is None)
+            if chosen.at_s > saved_at_s or _needs_code_of_point(state, chosen, volumes, blobs):
+                stacks.append(StackPlan(chosen, volumes, decode_contents(await repository.read_contents(chosen))))
+            elif volumes := tuple(each for each in volumes if find_volume(state, name, each.name)):
+                stacks.append(StackPlan(chosen, volumes, None))
+        except (RepositoryDamaged, msgspec.MsgspecError) as error:
+            warnings.append(f"stack {name} is not restored: {error}. `hivemind backup ls {name}` lists other points")
+    return ClusterPlan(saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings)
+
+
+def _resolve_time(wanted: str | None, points: Sequence[RecoveryPoint]) -> float:
+    """Return the end of the wanted second, because lists show only whole seconds."""
+    limit_s = find_time_limit(wanted)
+    if limit_s == math.inf:
+        return math.inf
+    return math.floor(select_point(points, wanted).at_s if limit_s is None else limit_s) + 0.999
+
+
+async def _read_newest_state(
+    repository: Repository, cluster: Incarnation, until_s: float, warnings: list[str]
+) -> tuple[float, SavedState, Image]:
+    newest_s = saved_states.select_time_s(cluster.times_s, until_s)
+    for at_s in (each for each in cluster.times_s if each <= newest_s):
+        try:
+            return at_s, *await saved_states.read_state(repository, cluster.lineage.id, at_s)
+        except RepositoryDamaged as error:
+            warnings.append(f"the cluster state of {format_time(at_s)} was skipped: {error}")
+    raise RepositoryDamaged(f"no cluster state is readable; {warnings[0]}")
+
+
+async def _find_point(repository: Repository, name: str, history: History) -> RecoveryPoint | None:
+    for cluster, end_s in history:
+        with suppress(NoSuchPoint):
+            wanted = None if end_s == math.inf else format_utc(end_s)
+            return await repository.find_point(name, wanted, cluster.lineage.id)
+    return None
+
+
+def _predates_stack(state: State, point: RecoveryPoint) -> bool:
+    """Return whether the point belongs to a deleted stack whose name was used again."""
+    volumes, workloads = list_captured_volumes(state, point.name), list_workloads(state, point.name)
+    created_s = [*(each.created_at_s for each in volumes), *(each.created_at_s for each in workloads)]
+    return point.at_s < min(created_s, default=0.0)
+
+
+def _needs_code_of_point(
+    state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore], blobs: Collection[str]
+) -> bool:
+    """Return whether the state's newer specs and secrets may not work with the restored data.
+
+    A database that replays its WAL has the later migrations and passwords, and so needs the newer ones.
+    """
+    if not list_workloads(state, point.name):
+        return False  # The user has removed the stack, and kept its volumes.
+    images = (state.cluster_images[key].current for key in list_keys(state, "cluster_images", point.name))
+    if any(digest not in blobs for image in images if image is not None for digest in image.blobs):
+        return True
+    return bool(volumes) and not any(_reaches_state(state, point, each.name) for each in volumes if each.replays_wal)
+
+
+def _reaches_state(state: State, point: RecoveryPoint, name: str) -> bool:
+    """Return whether a volume's WAL leads from the point up to the state. A restore or a major upgrade ends it."""
+    volume = find_volume(state, point.name, name)
+    if volume is None or find_archived_until_s(state, volume) != math.inf:
+        return False
+    copy = find_live_copy(state, volume.name, volume.node_id)
+    return copy is not None and any((each.name, each.line) == (name, copy.line) for each in point.volumes)

@@ -1,0 +1,59 @@
+"""Turns a data directory into the first node of the cluster in a backup repository. All functions block."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from consensus.model.backup import S3Target, Target
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.machine import service
+from hivemind.node.data_dir import refuse_foreign_files
+from hivemind.node.lockfile import daemon_of, locked
+from hivemind.recovery import first_state, lacks, restoring, unused_node
+from hivemind.recovery.cluster_plan import ClusterPlan
+from hivemind.recovery.restoring import Restoration
+
+
+def restore_cluster(
+    plan: ClusterPlan,
+    data_dir: Path,
+    target: Target,
+    secret_key: str | None,
+    *,
+    node_id: str,
+    rehearsal: bool,
+    reset_admin: bool,
+) -> Restoration:
+    """Create the node, in place of an unused one. Its daemon then restores the stacks from `target`.
+
+    Raises:
+        backup_file.PROBLEMS, ServiceError, AlreadyRunning, StartupError: `data_dir` cannot be used.
+    """
+    before, keys = plan.image.state, MemberKeys(lambda: plan.saved.member_keys)
+    if isinstance(target, S3Target) and secret_key is not None:
+        target = replace(target, secret_key_sealed=keys.seal(secret_key.encode()))
+    elif isinstance(target, S3Target) and (policy := before.backup_policy) is not None:
+        # Credentials from this command's environment do not reach the service, so the stored ones stay.
+        old = policy.access.target
+        if isinstance(old, S3Target) and (old.endpoint, old.bucket) == (target.endpoint, target.bucket):
+            target = replace(target, access_key_id=old.access_key_id, secret_key_sealed=old.secret_key_sealed)
+    prepare = partial(first_state.prepare, plan, target, keys.seal)
+    new = restoring.make_cluster(
+        plan.image, node_id, plan.saved.member_keys, reset_admin=reset_admin, rehearsal=rehearsal, prepare=prepare
+    )
+    labels = first_state.merge_labels(before)
+    data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    refuse_foreign_files(data_dir)
+    if (pid := daemon_of(data_dir)) is not None:
+        service.stop_daemon(pid)
+    with locked(data_dir):
+        unused_node.set_aside(data_dir)
+        restoring.write_node(new, data_dir, term=1, labels=labels)
+    lost = [
+        *lacks.list_unrestored(new.image.state, first_state.list_restored_volumes(plan), plan.blobs),
+        *lacks.list_unplaceable(before, {**labels, "node.id": node_id}),
+    ]
+    return restoring.summarize(new, plan.saved_at_s, lost)

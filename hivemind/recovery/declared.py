@@ -1,0 +1,41 @@
+"""Tells whether users have changed anything between two states, as opposed to what the cluster observes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from operator import attrgetter
+from typing import Any
+
+from consensus.store.state import State
+from consensus.store.tables import TABLES
+
+OBSERVED = frozenset((
+    "tasks", "runs", "moves", "removed_nodes", "alerts", "sent_alerts", "audit", "once", "responses", "export_marks",
+    "secret_accesses", "image_scans", "image_checks", "pipeline_runs", "pipeline_notices", "pool_reports",
+    "task_volumes", "volume_groups", "storage_pools", "domain_health", "kept_copies", "discarded_copies",
+    "mirror_discards",
+))  # fmt: skip
+"""The tables whose changes can wait for the hourly save. A table that is not listed counts as declared."""
+DECLARED_FIELDS: Mapping[str, Callable[[Any], object]] = {
+    "nodes": attrgetter("all_labels", "taints"),
+    "stack_backups": attrgetter("settings"),
+    "backup_policies": attrgetter("access", "settings"),
+    **dict.fromkeys(("jobs", "pipelines", "backup_schedules"), attrgetter("spec")),
+}
+"""For tables whose rows also record routine work, the part that users declare."""
+
+
+def select_declared(state: State) -> dict[str, Any]:
+    """Return the fields of the state that can have declarations, by name."""
+    return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED}
+
+
+def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+    """Compare two results of `select_declared`. This reads only the rows that were written in between."""
+    if before["cluster"] != after["cluster"]:
+        return True
+    for name in TABLES.keys() - OBSERVED:
+        old, new, select = before[name], after[name], DECLARED_FIELDS.get(name, lambda row: row)
+        if any(key not in old or key not in new or select(old[key]) != select(new[key]) for key in new.diff(old)):
+            return True
+    return False

@@ -1,0 +1,112 @@
+"""Completes the first state of a cluster that is restored from a repository. Pure.
+
+The restores of all stacks are part of that state, so no container can start before its data is there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from consensus.apply import alert, copy_record, pipeline_run, restore, run, volume, volume_data
+from consensus.apply.draft import Draft
+from consensus.commands import BeginRestore, DeleteVolume, ResetVolume
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.backup import Target
+from consensus.model.backup_policy import StateUploads
+from consensus.model.cloud_machine import MACHINE_LABEL, POOL_LABEL, ZONE_LABEL
+from consensus.model.cluster import REHEARSAL
+from consensus.model.pipeline_run import PipelineRunStatus
+from consensus.model.restore import Restore, RestoreSource
+from consensus.model.run import JobRunStatus
+from consensus.model.stack_contents import seal_contents
+from consensus.outcomes import Refusal
+from consensus.queries.restores import find_volume
+from consensus.queries.stack_backups import list_captured_volumes, list_stacks
+from consensus.store.state import State
+from hivemind.recovery.cluster_plan import ClusterPlan
+
+_INTERRUPTED = "the cluster was restored from a backup"
+
+
+def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], draft: Draft) -> None:
+    """`target` is where the repository is now. Raises ValueError if a restore is refused."""
+    if (policy := draft.state.backup_policy) is not None:
+        draft.put(replace(policy, access=replace(policy.access, target=target), uploads=StateUploads()))
+    _end_runs(draft)
+    _drop_unsaved_data(draft, plan)
+    if draft.state.is_rehearsal:
+        _suspend_schedules(draft)
+    for stack in plan.stacks:
+        point = stack.point
+        row = Restore(
+            stack=point.name,
+            kind="cluster",
+            lacks_data=True,
+            source=RestoreSource(stack=point.name, point=point.id, incarnation=point.incarnation, at_s=point.at_s),
+            volumes=stack.volumes,
+            contents=None if stack.contents is None else seal_contents(stack.contents, seal),
+        )
+        if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):
+            raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
+
+
+def list_restored_volumes(plan: ClusterPlan) -> set[str]:
+    names = ((stack.point.name, each.name) for stack in plan.stacks for each in stack.volumes)
+    return {found.name for stack, name in names if (found := find_volume(plan.image.state, stack, name))}
+
+
+def _end_runs(draft: Draft) -> None:
+    """The lost cluster has probably finished these runs after saving its state, and begun those that were due."""
+    state = draft.state
+    for _, job in sorted(state.jobs.items()):
+        draft.put_job(replace(job, scheduled_until_s=draft.time_s))
+        for each in state.list_runs(job.name):
+            if not each.status.finished:
+                run.finish(draft, each, JobRunStatus.STOPPED, _INTERRUPTED)
+    for _, pipeline in sorted(state.pipelines.items()):
+        draft.put(replace(pipeline, scheduled_until_s=draft.time_s))
+    for _, build in sorted(state.pipeline_runs.items()):
+        if not build.status.ended:
+            pipeline_run.end_as(draft, build, PipelineRunStatus.CANCELLED, _INTERRUPTED)
+    for _, schedule in sorted(state.backup_schedules.items()):
+        draft.put(replace(schedule, running=None, scheduled_until_s=draft.time_s))
+
+
+def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
+    """Forget snapshots, and let the volumes that were not meant to have a backup start empty. Only records change."""
+    before = plan.image.state
+    needed = {each.name for stack in list_stacks(before) for each in list_captured_volumes(before, stack)}
+    needed |= list_restored_volumes(plan) | {each.spec.volume for each in before.backup_schedules.values()}
+    for _, copy in sorted(draft.state.live_copies.items()):
+        if (owner := draft.state.volumes.get(copy.volume)) is None or owner.node_id != copy.node_id:
+            copy_record.forget_live(draft, copy)
+    for name, row in sorted(draft.state.volumes.items()):
+        # A volume whose change is refused stays missing, and is listed for the user.
+        if row.snapshot:
+            volume.delete(draft, DeleteVolume(name))
+        elif row.type == "local" and name not in needed:
+            volume_data.reset(draft, ResetVolume(name))
+
+
+def _suspend_schedules(draft: Draft) -> None:
+    for _, schedule in sorted(draft.state.backup_schedules.items()):
+        draft.put(replace(schedule, spec=replace(schedule.spec, suspended=True)))
+    message = f"{REHEARSAL}: scheduled jobs, backups, notifications and outbound traffic are suspended"
+    alert.raise_kind(draft, AlertKind.REHEARSAL, "", Severity.INFO, "cluster", message)
+
+
+def merge_labels(state: State) -> dict[str, str]:
+    """Return the labels for the one node that stands in for all lost ones. In a conflict, the first node's value wins.
+
+    Hivemind's own labels reserve a node for a tenant or weaken its isolation, so they count only if all nodes agree.
+    """
+    nodes = [node.all_labels for _, node in sorted(state.nodes.items(), reverse=True)]
+    return {
+        key: value
+        for labels in nodes
+        for key, value in labels.items()
+        if key not in (MACHINE_LABEL, POOL_LABEL, ZONE_LABEL)
+        and (not key.startswith("hivemind.") or all(each.get(key) == value for each in nodes))
+    }

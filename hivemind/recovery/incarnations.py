@@ -1,0 +1,85 @@
+"""Decides which cluster of a repository to restore, and whether two copies of a cluster are running. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Iterable, Sequence
+
+from consensus.encoding.timestamp import format_utc
+from consensus.model.alert import Severity
+from consensus.queries.alerts import Problem
+from hivemind.recovery.saved_states import Incarnation, Lineage
+
+SAVE_INTERVAL_S = 3600.0
+"""A running cluster saves its state at least this often, which also shows other clusters that it is alive."""
+ALIVE_S = 1.5 * SAVE_INTERVAL_S
+
+
+def format_time(at_s: float) -> str:
+    return f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
+
+
+def drop_empty(found: Sequence[Incarnation], with_points: Container[str]) -> list[Incarnation]:
+    """Leave out clusters that have never backed up a stack, such as a plain install on which `backup init` was run."""
+    roots = {each.lineage.root_id for each in found if each.lineage.id in with_points}
+    return [each for each in found if each.lineage.root_id in roots or not roots]
+
+
+def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnation:
+    """Return the cluster `wanted`, or else the most recent restore of the only cluster.
+
+    Raises:
+        ValueError: there is none, or only a person can know which one has the right data.
+    """
+    if not found:
+        raise ValueError(
+            "the repository has no cluster state; in a new cluster, `hivemind backup restore STACK --from LOCATION`"
+            " restores single stacks"
+        )
+    *others, newest = ordered = sorted(found, key=lambda each: each.lineage.created_at_s)
+    if wanted is None and all(_has_replaced(newest, each) for each in others):
+        return newest
+    if chosen := next((each for each in found if each.lineage.id == wanted), None):
+        return chosen
+    problem = "the repository has several clusters" if wanted is None else f"there is no cluster {wanted!r}"
+    raise ValueError("\n  ".join([f"--cluster: {problem}; expected one of", *map(_describe, ordered)]))
+
+
+def _has_replaced(newer: Incarnation, older: Incarnation) -> bool:
+    """An old server that returned and was shut down again does not make the choice ambiguous."""
+    has_ended = older.times_s[0] <= max(newer.lineage.created_at_s, newer.times_s[0] - ALIVE_S)
+    return has_ended and newer.lineage.root_id == older.lineage.root_id
+
+
+def _describe(cluster: Incarnation) -> str:
+    lineage = cluster.lineage
+    origin = f"restored from {lineage.earlier_ids[-1]}" if lineage.earlier_ids else "founded"
+    return f"{lineage.id}  {origin} {format_time(lineage.created_at_s)}, last saved {format_time(cluster.times_s[0])}"
+
+
+def list_history(found: Iterable[Incarnation], chosen: Incarnation) -> list[tuple[Incarnation, float]]:
+    """Return `chosen` and its ancestors, the newest first, each with the time at which it was replaced.
+
+    What an ancestor wrote after that time belongs to another history.
+    """
+    by_id, history = {each.lineage.id: each for each in found}, [(chosen, math.inf)]
+    for earlier in filter(by_id.__contains__, reversed(chosen.lineage.earlier_ids)):
+        history.append((by_id[earlier], history[-1][0].lineage.created_at_s))
+    return history
+
+
+def describe_duplicate(own: Lineage, others: Iterable[Incarnation], now_s: float) -> Problem | None:
+    """Return the alert about another running copy of the cluster `own`; None if there is none."""
+    for other in sorted(others, key=lambda each: each.lineage.id):
+        since_s = max(own.created_at_s, now_s - ALIVE_S)
+        # A time far in the future is from a wrong clock, and says nothing about when the state was saved.
+        if other.lineage.root_id != own.root_id or not any(since_s < at_s < now_s + ALIVE_S for at_s in other.times_s):
+            continue
+        if other.lineage.id in own.earlier_ids:
+            fact = f"cluster {other.lineage.id}, from which this one was restored, is still running"
+        else:
+            at = format_time(other.lineage.created_at_s)
+            fact = f"this cluster was restored elsewhere at {at} as cluster {other.lineage.id}, which is running too"
+        advice = "Both may serve your apps, each with its own data: shut down the one that is not in use"
+        return Problem(Severity.CRITICAL, "cluster", f"{fact}. {advice} (`hivemind help disaster-recovery`)")
+    return None

@@ -1,0 +1,67 @@
+"""Carries daemon settings from a lost cluster to its replacement, such as `tls: required`."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from consensus import durable
+from hivemind.config import ConfigError, DaemonConfig, load, read_file
+from hivemind.settings import SETTINGS, RateLimits
+
+PORTABLE = (
+    *("tls", "rate_limit", "trusted_proxies", "allowed_targets", "cors_origins", "token_key_lifetime"),
+    *("trivy_db_repository", "trivy_java_db_repository", "log_level", "log_format", "preset"),
+    *("leader_wait", "restart_grace", "lost_after", "voter_grace", "deploy_watch", "offline_start_after"),
+)
+"""All other settings describe a machine, name its files or programs, or apply only to a node's first start."""
+
+
+def collect(config: DaemonConfig) -> dict[str, str]:
+    """Return the portable settings that differ from their defaults."""
+    if config.tls_cert is not None:
+        # The certificate's files are lost with the machine, but the API must not start to accept plain HTTP.
+        config = replace(config, tls="required")
+    defaults = DaemonConfig(data_dir=config.data_dir, advertise=config.advertise)
+    return {
+        each.name: _format(value)
+        for each in SETTINGS
+        if each.name in PORTABLE and (value := getattr(config, each.field)) != getattr(defaults, each.field)
+    }
+
+
+def _format(value: object) -> str:
+    if isinstance(value, RateLimits):
+        return f"{value.per_address_per_minute}/minute,{value.per_user_per_hour}/hour"
+    if isinstance(value, tuple | frozenset):
+        return ",".join(map(str, value))
+    return "off" if value is None else str(value)
+
+
+def add_missing(settings: Mapping[str, str], file: Path) -> dict[str, str]:
+    """Append the settings that `file` does not set, and return those that could not be added.
+
+    Raises:
+        ConfigError, OSError: the file cannot be read or written.
+    """
+    present = read_file(file)
+    missing = {name: value for name, value in settings.items() if name in PORTABLE and name not in present}
+    if "tls_cert" in present:
+        missing.pop("tls", None)
+    if not missing:
+        return {}
+    lines = "".join(f"{name}: {json.dumps(value)}\n" for name, value in missing.items())
+    text = f"{file.read_text().rstrip()}\n# Restored from the backup:\n{lines}".encode()
+    with tempfile.NamedTemporaryFile() as trial:
+        Path(trial.name).write_bytes(text)
+        try:
+            load({}, {}, Path(trial.name))
+        except ConfigError:
+            # For example, the file is written as JSON.
+            return missing
+    durable.write(file.resolve(), text)
+    return {}

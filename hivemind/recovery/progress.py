@@ -1,0 +1,75 @@
+"""Tells `admin wait-restored` how far a cluster restore has come. It needs no login, only the node's data directory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from consensus.model.app import App
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.restore import Restore
+from consensus.queries.restores import find_newest_restore
+from consensus.store.state import State
+from hivemind.cluster.own_daemon import call_own_daemon
+from hivemind.recovery.incarnations import format_time
+
+SERVICE = "recovery.progress"
+
+
+class StackProgress(Struct, frozen=True):
+    """`is_busy`: whether the cluster is still fetching or starting the stack, which it ends by its own deadlines."""
+
+    name: str
+    message: str
+    is_busy: bool = False
+    is_running: bool = False
+
+
+class Progress(Struct, frozen=True):
+    is_node_ready: bool
+    is_rehearsal: bool
+    stacks: list[StackProgress]
+
+
+async def fetch_progress(data_dir: Path) -> Progress:
+    """Raises as `call_own_daemon`."""
+    return msgspec.convert(await call_own_daemon(data_dir, SERVICE, {}), Progress)
+
+
+def measure_progress(state: State, *, is_loading_images: bool) -> Progress:
+    apps: dict[str, list[App]] = {row.stack: [] for row in state.restores.values()}
+    for _, app in sorted(state.apps.items()):
+        apps.setdefault(app.spec.namespace, []).append(app)
+    stacks = [_measure_stack(state, name, apps[name], is_loading_images) for name in sorted(apps)]
+    return Progress(any(node.status is NodeStatus.READY for node in state.nodes.values()), state.is_rehearsal, stacks)
+
+
+def _measure_stack(state: State, name: str, apps: list[App], is_loading_images: bool) -> StackProgress:
+    row = find_newest_restore(state, name)
+    if row is not None and not row.status.is_final:
+        return StackProgress(name, ": ".join(filter(None, (row.status, row.message))), is_busy=True)
+    if row is not None and row.lacks_data:
+        return StackProgress(name, f"not restored: {row.message}")
+    if problems := [f"{short(app.name)}: {problem}" for app in apps if (problem := _explain_down(state, app))]:
+        return StackProgress(name, f"waiting for {'; '.join(problems)}", is_busy=is_loading_images)
+    return StackProgress(name, f"restored{'' if row is None else _describe_data(row)}", is_running=True)
+
+
+def _explain_down(state: State, app: App) -> str:
+    """One replica is enough: the others may need the nodes that were lost."""
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and not task.run]
+    if not tasks or any(task.has_completed or state.serves(task) for task in tasks):
+        return ""
+    return tasks[0].status.message or "starting"
+
+
+def _describe_data(row: Restore) -> str:
+    if not row.is_swapped or not row.volumes:
+        return ""
+    parts = [f"database {each.app} as of {format_time(each.until_s)}" for each in row.volumes if each.until_s]
+    if len(parts) < len(row.volumes):
+        parts.append(f"volumes as of {format_time(row.source.at_s)}")
+    return f", with {' and '.join(parts)}" + "".join(f"; {each}" for each in row.warnings)

@@ -1,0 +1,158 @@
+"""The cluster states in a backup repository: their format, their retention, and which cluster wrote them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from consensus.model.cluster import Cluster
+from consensus.replica import snapshot
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.store import StoreError
+
+_FOLDER = "state"
+_LINEAGE = "lineage"
+_TIME_FORMAT = "%Y%m%dT%H%M%S.%fZ"
+_MOST_BYTES = 4 << 30
+_KEPT_LAST = 10
+_KEPT_HOURS = 24
+
+
+class Lineage(Struct, frozen=True):
+    """Which cluster an incarnation is. `earlier_ids` are those that it was restored from, the oldest first."""
+
+    id: str
+    created_at_s: float
+    earlier_ids: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, cluster: Cluster) -> Lineage:
+        return cls(cluster.id, cluster.created_at_s, cluster.earlier_ids)
+
+    @property
+    def root_id(self) -> str:
+        """The id of the originally founded cluster, which all its restores share."""
+        return (*self.earlier_ids, self.id)[0]
+
+
+class Incarnation(Struct, frozen=True):
+    """A cluster in a repository. `times_s` has the Unix times of its states, the newest first, and is not empty."""
+
+    lineage: Lineage
+    times_s: list[float]
+
+
+class SavedState(Struct, frozen=True, kw_only=True):
+    """Everything that is needed to recreate a cluster, except volumes and images.
+
+    Attributes:
+        compressed: a snapshot of the state machine, as a zstd frame.
+        member_keys: decrypt the secrets in the snapshot.
+        settings: the leader's daemon settings that also apply to another machine, as in a config file.
+    """
+
+    compressed: bytes
+    member_keys: tuple[bytes, ...]
+    settings: dict[str, str]
+
+
+def compress(pieces: Iterable[bytes]) -> bytes:
+    """Blocks."""
+    import zstandard
+
+    compressor = zstandard.ZstdCompressor().compressobj()
+    return b"".join([*map(compressor.compress, pieces), compressor.flush()])
+
+
+def _decode(data: bytes) -> tuple[SavedState, snapshot.Image]:
+    import zstandard
+
+    saved, plain = msgspec.msgpack.decode(data, type=SavedState), bytearray()
+    try:
+        for piece in zstandard.ZstdDecompressor().read_to_iter(saved.compressed):
+            plain += piece
+            if len(plain) > _MOST_BYTES:
+                raise ValueError(f"it has more than {_MOST_BYTES} bytes")
+    except zstandard.ZstdError as error:
+        raise ValueError(str(error)) from error
+    return saved, snapshot.decode(memoryview(plain))
+
+
+def _name_state(at_s: float) -> str:
+    return datetime.fromtimestamp(at_s, UTC).strftime(_TIME_FORMAT)
+
+
+async def write_state(repository: Repository, lineage: Lineage, saved: SavedState, at_s: float) -> None:
+    """Raises StoreError."""
+    folder = repository.open_folder(_FOLDER)
+    if all(each.name != _LINEAGE for each in await folder.stored()):
+        await folder.put(_LINEAGE, msgspec.json.encode(lineage))
+    await folder.put(_name_state(at_s), msgspec.msgpack.encode(saved))
+
+
+async def read_state(repository: Repository, incarnation: str, at_s: float) -> tuple[SavedState, snapshot.Image]:
+    """Raises StoreError."""
+    name = _name_state(at_s)
+    data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(name, most_bytes=_MOST_BYTES)
+    try:
+        saved, image = await trio.to_thread.run_sync(_decode, data)
+    except (ValueError, msgspec.MsgspecError) as error:
+        # The object is authentic, so the likely cause is a newer version, and an older state is no substitute.
+        raise StoreError(f"cluster state {name} cannot be read: {error}") from error
+    if image.state.cluster is None or image.state.cluster.id != incarnation:
+        raise RepositoryDamaged(f"cluster state {name} does not belong to cluster {incarnation}")
+    return saved, image
+
+
+async def list_times_s(repository: Repository, incarnation: str) -> list[float]:
+    """Return the times of an incarnation's states, the newest first. Raises StoreError."""
+    times_s = []
+    for each in await repository.open_folder(_FOLDER, incarnation=incarnation).stored():
+        with suppress(ValueError):
+            times_s.append(datetime.strptime(each.name, _TIME_FORMAT).replace(tzinfo=UTC).timestamp())
+    return sorted(times_s, reverse=True)
+
+
+async def read_incarnation(repository: Repository, incarnation: str) -> Incarnation | None:
+    """Return None if the incarnation has saved no state. Raises StoreError."""
+    if not (times_s := await list_times_s(repository, incarnation)):
+        return None
+    try:
+        data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(_LINEAGE, most_bytes=1 << 20)
+        return Incarnation(msgspec.json.decode(data, type=Lineage), times_s)
+    except (RepositoryDamaged, msgspec.MsgspecError):
+        # That object only saves this download.
+        _, image = await read_state(repository, incarnation, times_s[0])
+        assert image.state.cluster is not None
+        return Incarnation(Lineage.of(image.state.cluster), times_s)
+
+
+def select_expired(times_s: Sequence[float], points_s: Collection[float], now_s: float) -> list[float]:
+    """Return the states to delete. `times_s` has the newest first.
+
+    The last ones stay, and one for each recent hour. So does the state that was current at each recovery point, which
+    makes the states follow the policy's retention.
+    """
+    # States that a wrong clock has dated in the future must not displace the others.
+    past_s = [at_s for at_s in times_s if at_s <= now_s]
+    hourly = {at_s // 3600: at_s for at_s in reversed(past_s)}
+    kept = {*past_s[:_KEPT_LAST], *list(hourly.values())[-_KEPT_HOURS:]}
+    kept.update(select_time_s(past_s, point_s) for point_s in points_s if past_s)
+    return [at_s for at_s in past_s if at_s not in kept]
+
+
+def select_time_s(times_s: Sequence[float], until_s: float) -> float:
+    """Return the newest time at or before `until_s`, else the oldest: the first backup may precede the first state."""
+    return next((at_s for at_s in times_s if at_s <= until_s), times_s[-1])
+
+
+async def prune_states(repository: Repository, points_s: Collection[float], now_s: float) -> None:
+    """Delete this incarnation's expired states. Raises StoreError."""
+    expired = select_expired(await list_times_s(repository, repository.incarnation), points_s, now_s)
+    await repository.open_folder(_FOLDER).remove_many([_name_state(at_s) for at_s in expired])

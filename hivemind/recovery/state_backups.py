@@ -1,0 +1,183 @@
+"""On the leader: keeps the cluster state and the cluster's images in the backup repository."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+
+import structlog
+import trio
+
+from consensus import clock
+from consensus.commands import RecordStateUpload
+from consensus.model.alert import AlertKind, Severity
+from consensus.queries.alerts import Problem, match_alert
+from consensus.replica.attempts import insist, try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.recovery import declared, saved_states
+from hivemind.recovery.incarnations import SAVE_INTERVAL_S, describe_duplicate
+from hivemind.recovery.saved_states import Incarnation, Lineage, SavedState
+from runtime.backups.images import prune_images, store_images
+from runtime.backups.repository.repository import Repository
+from runtime.registry.collection import is_orphaned
+from runtime.registry.content import Content
+from runtime.supervision.restarts import keep_running
+from runtime.volumes.backups.store import StoreError
+
+log = structlog.get_logger()
+
+CHECK_S = 30.0
+"""Changes are collected for this time, so that a busy cluster does not upload its state continuously."""
+WATCH_S = 300.0
+"""How often the repository is checked for another copy of this cluster."""
+_STATE, _IMAGES = "cluster.state", "cluster.images"
+_PRUNING = "cluster.retention"
+
+
+class StateBackups:
+    """`open_repository` opens the policy's repository. `settings` are the daemon settings to save."""
+
+    def __init__(
+        self,
+        fsm: StateMachine,
+        proposer: Proposer,
+        open_repository: Callable[[], Repository],
+        content: Content,
+        member_keys: MemberKeys,
+        settings: Mapping[str, str],
+    ) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._open = open_repository
+        self._content = content
+        self._member_keys = member_keys
+        self._settings = dict(settings)
+        self._failing: set[str] = set()
+        self._due_s = -math.inf
+
+    async def lead(self, _term: int) -> None:
+        """Run until cancelled, and start over whenever the policy names another repository or other credentials."""
+        while True:
+            access = self._get_access()
+            async with trio.open_nursery() as nursery:
+                if access is None:
+                    await self._set_alert(AlertKind.TARGET_SHARED, _STATE, None)
+                    for subject in (_STATE, _IMAGES, _PRUNING):
+                        await self._set_alert(AlertKind.BACKUP_FAILED, subject, None)
+                else:
+                    nursery.start_soon(keep_running, "state", self._keep_state)
+                    nursery.start_soon(keep_running, "images", self._keep_images)
+                    nursery.start_soon(keep_running, "retention", self._keep_pruning)
+                    nursery.start_soon(keep_running, "other clusters", self._watch_others)
+                await self._fsm.watch.wait_until(partial(self._has_other_access, access))
+                nursery.cancel_scope.cancel()
+
+    def _get_access(self) -> object:
+        policy = self._fsm.state.backup_policy
+        return None if policy is None else policy.access
+
+    def _has_other_access(self, access: object) -> bool:
+        return self._get_access() != access
+
+    def _find_request(self) -> int:
+        """Return the number of the upload that `backup run` waits for; 0 if there is none."""
+        policy = self._fsm.state.backup_policy
+        return policy.uploads.requested if policy and policy.uploads.requested > policy.uploads.handled else 0
+
+    def _get_lineage(self) -> Lineage:
+        assert self._fsm.state.cluster is not None
+        return Lineage.of(self._fsm.state.cluster)
+
+    async def _keep_state(self) -> None:
+        before, self._due_s = declared.select_declared(self._fsm.state), -math.inf
+        while True:
+            now, request = declared.select_declared(self._fsm.state), self._find_request()
+            if request or trio.current_time() >= self._due_s or declared.has_changed(before, now):
+                self._due_s = trio.current_time() + SAVE_INTERVAL_S
+                if error := await self._attempt(_STATE, "the cluster state cannot be backed up", self._save_state):
+                    self._due_s = -math.inf
+                await insist(self._proposer, RecordStateUpload(request, error))
+            before = now
+            with trio.move_on_after(CHECK_S):
+                await self._fsm.watch.wait_until(self._find_request)
+
+    async def _save_state(self) -> None:
+        # Read together, because a rotation replaces the keys.
+        encode, keys, at_s = self._fsm.image(), tuple(self._member_keys.all), clock.now_s()
+        compressed = await trio.to_thread.run_sync(lambda: saved_states.compress(encode()))
+        saved = SavedState(compressed=compressed, member_keys=keys, settings=self._settings)
+        await saved_states.write_state(self._open(), self._get_lineage(), saved, at_s)
+
+    async def _keep_images(self) -> None:
+        while True:
+            images = self._fsm.state.cluster_images
+            error = await self._attempt(_IMAGES, "the cluster's images cannot be backed up", self._save_images)
+            await trio.sleep(CHECK_S)
+            with trio.move_on_after(WATCH_S if error else SAVE_INTERVAL_S):
+                await self._fsm.wait_for_change(cluster_images=images)
+
+    async def _save_images(self) -> None:
+        state = self._fsm.state
+        versions = (each for row in state.cluster_images.values() for each in row.versions)
+        await store_images(self._open(), self._content, [each for each in versions if not is_orphaned(state, each)])
+
+    async def _keep_pruning(self) -> None:
+        while True:
+            await trio.sleep(SAVE_INTERVAL_S)
+            await self._attempt(_PRUNING, "old cluster states and images cannot be deleted", self._prune)
+
+    async def _prune(self) -> None:
+        repository, backups, images = self._open(), self._fsm.state.stack_backups, self._fsm.state.cluster_images
+        listing = await repository.list_points(incarnation=repository.incarnation)
+        if listing.problems:
+            raise StoreError(f"an unreadable recovery point may need them: {listing.problems[0]}")
+        await saved_states.prune_states(repository, [point.at_s for point in listing.points], clock.now_s())
+        needed = {digest for point in listing.points for digest in point.images}
+        needed.update(digest for row in images.values() for each in row.versions for digest in each.blobs)
+
+        def is_needed(digest: str) -> bool:
+            state = self._fsm.state
+            return digest in needed or state.stack_backups is not backups or state.cluster_images is not images
+
+        # The point of a running backup is not listed yet.
+        if not any(row.running for row in backups.values()):
+            await prune_images(repository, self._content, is_needed)
+
+    async def _watch_others(self) -> None:
+        while True:
+            try:
+                problem = describe_duplicate(self._get_lineage(), await self._list_others(), clock.now_s())
+            except StoreError as error:
+                # The uploads raise the alert about an unreachable repository.
+                log.info("other_clusters_not_checked", reason=str(error))
+            else:
+                if problem is not None and AlertKind.TARGET_SHARED.id_of(_STATE) not in self._fsm.state.alerts:
+                    self._due_s = -math.inf  # A new state shows the other cluster that this one is running.
+                await self._set_alert(AlertKind.TARGET_SHARED, _STATE, problem)
+            await trio.sleep(WATCH_S)
+
+    async def _list_others(self) -> list[Incarnation]:
+        repository = self._open()
+        others = set(await repository.list_incarnations()) - {repository.incarnation}
+        return [found for each in others if (found := await saved_states.read_incarnation(repository, each))]
+
+    async def _attempt(self, subject: str, headline: str, work: Callable[[], Awaitable[None]]) -> str:
+        """Return the error of `work`, or "". The second error in a row raises an alert."""
+        try:
+            await work()
+        except StoreError as error:
+            log.warning("cluster_backup_failed", subject=subject, reason=str(error))
+            if subject in self._failing:
+                problem = Problem(Severity.WARNING, "cluster", f"{headline}: {error}")
+                await self._set_alert(AlertKind.BACKUP_FAILED, subject, problem)
+            self._failing.add(subject)
+            return str(error)
+        self._failing.discard(subject)
+        await self._set_alert(AlertKind.BACKUP_FAILED, subject, None)
+        return ""
+
+    async def _set_alert(self, kind: AlertKind, subject: str, problem: Problem | None) -> None:
+        await try_commands(self._proposer, match_alert(self._fsm.state, kind, subject, problem, clock.now_s()))

@@ -1,0 +1,63 @@
+"""Makes room for a restore on a machine where a plain install has founded an empty cluster. All functions block."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from pathlib import Path
+
+from consensus.durable import sync_directory
+from consensus.store.state import State
+from hivemind.cluster import known_peers
+from hivemind.lifecycle import first_steps
+from hivemind.recovery import offline
+
+_USER_TABLES = (
+    *("apps", "jobs", "volumes", "kept_copies", "secrets", "config_files", "pipelines", "cluster_images"),
+    *("cloud_machines", "addresses"),
+)
+
+
+def require_unused(data_dir: Path) -> None:
+    """Check that `data_dir` has no cluster, or an empty one. Its daemon may be running.
+
+    Raises:
+        ValueError: the cluster is in use.
+        backup_file.PROBLEMS: its state cannot be read.
+    """
+    if not (data_dir / "raft").is_dir():
+        if (data_dir / "identity").exists():
+            raise ValueError(f"{data_dir} has a node without its log, which may have data: expected an empty directory")
+        return
+    if isinstance(first_steps.load(data_dir), first_steps.StartFromBackup):
+        return  # The node of an earlier restore has never become ready.
+    # A running daemon locks its files, and must not be stopped before it is known to be unused.
+    with tempfile.TemporaryDirectory() as folder:
+        state = offline.replay(shutil.copytree(data_dir / "raft", Path(folder, "raft"))).state
+    if uses := _list_uses(state):
+        raise ValueError(
+            f"{data_dir} already has a cluster that is in use ({', '.join(uses)}): expected an empty server. To restore"
+            " single stacks into it, use `hivemind backup restore STACK --from LOCATION`. If a restore is running here,"
+            " `hivemind admin wait-restored` follows it"
+        )
+
+
+def _list_uses(state: State) -> list[str]:
+    tables = (*_USER_TABLES, "nodes") if len(state.nodes) > 1 else _USER_TABLES
+    return [f"{name.replace('_', ' ')}: {len(rows)}" for name in tables if (rows := getattr(state, name))]
+
+
+def set_aside(data_dir: Path) -> None:
+    """Move the files of an unused cluster into a new folder. The caller holds the directory's lock.
+
+    Raises as `require_unused`.
+    """
+    require_unused(data_dir)
+    # In this order, `require_unused` also accepts what an interruption leaves behind.
+    names = ("identity", "membership", known_peers.FILE, "raft", first_steps.FILE)
+    if not (paths := [data_dir / name for name in names if (data_dir / name).exists()]):
+        return
+    folder = Path(tempfile.mkdtemp(prefix="before-restore-", dir=data_dir))
+    for path in paths:
+        path.rename(folder / path.name)
+    sync_directory(data_dir)

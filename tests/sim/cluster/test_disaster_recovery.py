@@ -1,0 +1,228 @@
+"""Whole clusters are lost, and restored from a backup repository."""
+
+import time
+from datetime import UTC, datetime
+
+import pytest
+import trio
+import yaml
+
+from hivemind.recovery import incarnations, state_backups
+from hivemind.terminal.remarks import Exit
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+class Site:
+    """A cluster with backups. Commands go to `node`, which is the restored one after `restore`."""
+
+    def __init__(self, cluster: SimulatedCluster, folder):
+        self.cluster, self.folder, self.node, self.starts = cluster, folder, cluster.node(1), []
+        cluster.programs["keep"] = self._keep
+        (folder / "passphrase").write_text("correct horse battery\n")
+        (folder / "repository").mkdir()
+        self.kept = (str(folder / "repository"), "--passphrase-file", str(folder / "passphrase"))
+        self.run("backup", "init", *self.kept)
+
+    async def _keep(self, process):
+        """Record which version starts on which data."""
+        self.starts.append((process.env["NAME"], sorted(each.name for each in process.volumes["/data"].iterdir())))
+        await trio.sleep_forever()
+
+    def run(self, *words, status=0, at=None):
+        done = self.cluster.cli((at or self.node).number, *words)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def get(self, noun, at=None):
+        with self.cluster.client((at or self.node).number) as client:
+            return client.get(f"/api/{noun}").raise_for_status().json()["data"][noun]
+
+    def list_alerts(self, at=None):
+        return sorted(each["kind"] for each in self.get("alerts", at))
+
+    def deploy(self, stack, version=1, **keys):
+        web = {"image": "busybox:local", "pull_policy": "never", "command": ["keep"], "volumes": ["data:/data"]}
+        web |= {"environment": {"NAME": f"{stack} {version}"}, **keys}
+        (file := self.folder / "compose.yaml").write_text(
+            yaml.safe_dump({"services": {"web": web}, "volumes": {"data": {}}})
+        )
+        self.run("stack", "deploy", "-f", str(file), stack)
+
+    def write(self, name):
+        for process in self.cluster.list_running():
+            if "/data" in process.volumes:
+                (process.volumes["/data"] / name).write_text(name)
+
+    def lose(self):
+        for node in self.cluster.nodes:
+            node.kill9()
+            self.cluster.loop.call(node.engine.kill_all)
+
+    def add_server(self):
+        node = self.cluster.make_newcomer()
+        self.cluster.nodes.append(node)
+        node.number = len(self.cluster.nodes)
+        return node
+
+    def prepare(self, node, *options, status=0):
+        place = ("--data-dir", str(node.data_dir), "--name", node.name)
+        return self.run("admin", "restore", *self.kept, *place, *options, status=status)
+
+    def restore(self, *options, onto=None, status=0):
+        self.node = onto or self.add_server()
+        output = self.prepare(self.node, *options)
+        self.starts.clear()
+        self.node.start()
+        return output + self.run(
+            "admin", "wait-restored", "--data-dir", str(self.node.data_dir), "--timeout", "20", status=status
+        )
+
+
+@pytest.fixture
+def site(simulate, tmp_path, monkeypatch):
+    monkeypatch.setattr(state_backups, "CHECK_S", 2.0)
+    monkeypatch.setattr(state_backups, "WATCH_S", 5.0)
+    site = Site(simulate(nodes=1), tmp_path)
+    site.deploy("shop")
+    site.write("first")
+    site.run("backup", "run")
+    return site
+
+
+def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simulate, tmp_path):
+    site = Site(simulate(nodes=3), tmp_path)
+    site.run("node", "label", site.cluster.node(3).name, "disk=ssd")
+    site.deploy("shop", deploy={"placement": {"constraints": ["node.labels.disk==ssd"]}})
+    site.deploy("anonymous", volumes=["/data"])
+    site.deploy("cache")
+    site.run("backup", "set", "cache", "--exclude", "data")
+    site.write("first")
+    site.run("volume", "snapshot", "data", "before", "-n", "shop")
+    site.run("backup", "run")
+    site.deploy("shop", 2, deploy={"placement": {"constraints": ["node.labels.disk==ssd"]}})
+    site.deploy("unsaved")
+    site.deploy("unsaved-anonymous", volumes=["/data"])
+    site.run("user", "create", "ann", "--password", "a long password", "--role", "viewer")
+    time.sleep(state_backups.CHECK_S + 5)
+    site.lose()
+
+    output = site.restore(status=1)
+    assert "not running: unsaved, unsaved-anonymous." in output
+    assert sorted(site.starts) == [("anonymous 1", ["first"]), ("cache 1", []), ("shop 1", ["first"])]
+    assert "ann" in [each["username"] for each in site.get("users")]
+    assert all("unsaved" in each["resource"] for each in site.get("alerts")), site.get("alerts")
+    assert "hivemind volume reset data -n unsaved" in output
+    site.run("volume", "reset", "data", "-n", "unsaved")
+    wait_until(lambda: ("unsaved 1", []) in site.starts, 60, "the start on an empty volume")
+
+
+def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
+    time.sleep(2)
+    before = datetime.fromtimestamp(time.time(), UTC).isoformat()
+    time.sleep(2)
+    site.write("second")
+    site.run("backup", "run")
+    site.run("stack", "rm", "shop", "--volumes")
+    time.sleep(10)
+    site.lose()
+    site.restore()
+    assert site.get("apps") == []
+    site.lose()
+    site.restore("--point", before)
+    assert site.starts == [("shop 1", ["first"])]
+
+
+def test_both_clusters_raise_an_alert_while_the_old_server_runs(site, monkeypatch):
+    monkeypatch.setattr(incarnations, "ALIVE_S", 60.0)
+    old = site.node
+    site.lose()
+    site.restore()
+    time.sleep(10)
+    assert site.list_alerts() == []
+    old.start()
+    site.cluster.wait_ready([1])
+    wait_until(lambda: site.list_alerts() == site.list_alerts(old) == ["target-shared"], 30, "both alerts")
+    assert "several clusters" in site.prepare(site.add_server(), status=1)
+    site.write("stray")
+    site.run("backup", "run", at=old)
+    old.kill9()
+    wait_until(lambda: site.list_alerts() == [], 90, "the end of the alert")
+
+
+def test_a_rehearsal_writes_nothing_and_runs_no_jobs(site):
+    site.run(
+        "job", "create", "--name", "mail", "--schedule", "* * * * *", "--image", "busybox:local", "--", "sleep", "999"
+    )
+    site.run("job", "run", "mail")
+    site.run("backup", "run")
+    site.lose()
+    before = {path: path.stat().st_mtime_ns for path in (site.folder / "repository").rglob("*")}
+    site.node = site.add_server()
+    site.prepare(site.node, "--rehearsal")
+    site.node.start()
+    site.cluster.wait_ready([site.node.number])
+    time.sleep(70)
+    assert "restore rehearsal" in site.run("job", "info", "mail")
+    assert "rehearsal" in site.list_alerts()
+    assert "rehearsal" in site.run("backup", "run", status=Exit.CONFLICT)
+    # The process engine cannot isolate anything.
+    assert site.cluster.list_running() == []
+    assert {path: path.stat().st_mtime_ns for path in (site.folder / "repository").rglob("*")} == before
+
+
+def test_only_an_unused_cluster_is_replaced(site):
+    assert "in use (apps: 1" in site.prepare(site.node, status=1)
+    site.lose()
+    (site.folder / "password").write_text(site.cluster.admin_password)
+    fresh = site.add_server()
+    fresh.argv += ["--admin-password-file", str(site.folder / "password")]
+    fresh.start()
+    site.cluster.wait_ready([fresh.number])
+    site.run("backup", "init", *site.kept, at=fresh)
+    site.run("backup", "run", at=fresh)
+    fresh.sigterm()
+    files = sorted(fresh.data_dir.rglob("*"))
+    for options, message in [
+        (("--passphrase-file", str(site.folder / "password")), "passphrase"),
+        (("--point", "2001-01-01T00:00:00Z"), "no backup at or before"),
+        (("--cluster", "other"), "there is no cluster 'other'"),
+    ]:
+        assert message in site.prepare(fresh, *options, status=1)
+        assert sorted(fresh.data_dir.rglob("*")) == files
+    site.prepare(fresh)
+    site.restore(onto=fresh)
+    assert site.starts == [("shop 1", ["first"])]
+
+
+def test_a_damaged_object_stops_only_what_needs_it(site):
+    site.deploy("blog")
+    site.write("second")
+    site.run("backup", "run")
+    site.run("backup", "run")
+    site.lose()
+    repository = site.folder / "repository"
+    of_blog = [each for each in repository.rglob("*") if "blog" in str(each.relative_to(repository)) and each.is_file()]
+    for file in (max(repository.glob("**/state/2*")), *of_blog):
+        file.write_bytes(file.read_bytes()[:-1])
+    output = site.restore(status=1)
+    assert "was skipped" in output
+    assert "stack blog is not restored" in output
+    assert site.starts == [("shop 1", ["first", "second"])]
+
+
+def test_an_idle_cluster_uploads_nothing_and_a_failing_upload_raises_an_alert(site):
+    repository = site.folder / "repository"
+    site.run("job", "create", "--name", "tick", "--schedule", "* * * * *", "--image", "busybox:local", "--", "echo")
+    time.sleep(10)
+    states = set(repository.glob("**/state/*"))
+    time.sleep(70)
+    assert set(repository.glob("**/state/*")) == states
+    repository.rename(site.folder / "unmounted")
+    site.run("job", "suspend", "tick")
+    wait_until(lambda: site.list_alerts() == ["backup-failed"], 30, "the alert")
+    (site.folder / "unmounted").rename(repository)
+    wait_until(lambda: site.list_alerts() == [], 30, "the end of the alert")
+    assert set(repository.glob("**/state/*")) > states
