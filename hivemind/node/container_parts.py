@@ -209,6 +209,7 @@ class ContainerParts:
             pulls=images.pulls,
             caught_up=caught_up,
             complete=lambda *arguments: self.databases.receivers.complete(*arguments),
+            is_unfenced=OverrideFile(config.data_dir).taken.exists,
         )
         database_deps = WatchDeps(
             fsm=fsm,

@@ -270,6 +270,7 @@ _WRITTEN = {
     "max_body": ["1000", "1_000", "10M"],
     **{name: ["true", "True", "yes", "On", "no", "OFF"] for name in ("exact", "keep_http", "strip_path", "sticky")},
     "compress": ["true", "yes", "OFF"],
+    "durable_responses": ["true", "yes", "OFF"],
     "strip_prefix": ["''", '""'],
     "hsts": ["180d", "0", "31536000"],
     "probe": ["/health", "off", "'off'"],

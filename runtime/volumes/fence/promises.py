@@ -58,6 +58,11 @@ class Promises:
         """Note that the replica has caught up. Before, it may lack a failover that the previous daemon has served."""
         self._is_current = True
 
+    def is_following(self, group_id: str, epoch: int) -> bool:
+        """Return whether no failover of the group can have used a round of this node yet."""
+        group = self._get_state().volume_groups.get(group_id)
+        return self._is_current and group is not None and group.epoch == epoch and group.failover is None
+
     async def _promise(self, request: PromiseRequest) -> list[str]:
         state, promised = self._get_state(), []
         if not self._is_current or state.feature_level < WRITERS_STAY_UP:

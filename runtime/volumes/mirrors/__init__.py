@@ -13,6 +13,13 @@ instants   snapshots of several volumes at one instant; `freezer` pauses contain
 sender     the link that sends rounds to one mirror
 handover   the writer's steps of a planned move
 
+For durable responses:
+
+barrier    on the node with the response: waits until all writers of the namespace confirm their writes
+tickets    on a writer: serves these calls
+in_sync    on a writer: which mirrors must have a write, and their record in the log
+continuity on a writer: for how long its volumes have lost no write
+
 On a mirror:
 
 receiver   receives rounds

@@ -18,6 +18,7 @@ from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.peers.nodes import Nodes
 from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Delivery, Link
@@ -62,6 +63,7 @@ class HandoverSteps:
         uses: VolumeUses,
         cleaner: VolumeCleaner,
         store: MirrorStore,
+        continuity: Continuity,
     ) -> None:
         self._group = group
         self._handover = handover
@@ -74,6 +76,7 @@ class HandoverSteps:
         self._uses = uses
         self._cleaner = cleaner
         self._store = store
+        self._continuity = continuity
 
     async def run(self) -> None:
         """Finish or cancel the move. The caller cancels this when the state no longer has it."""
@@ -197,7 +200,12 @@ class HandoverSteps:
         is_still = (await self._deliver(STOPPING_PATIENCE_S)).round == last.round
         if not (is_still and await self._rounds.record_own(last.round, group.keys, group.epoch, since)):
             return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"
-        request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=dict.fromkeys(group.keys, last.round))
+        request = PrepareRequest(
+            group=group.id,
+            epoch=group.epoch,
+            rounds=dict.fromkeys(group.keys, last.round),
+            intact_s=await self._continuity.measure(group.keys.values()),
+        )
         engine_names = await self._nodes.call(self._handover.to, PREPARE, request)
         finish = FinishHandover(group.id, group.epoch, self._handover.since_s, engine_names)
         return (await try_command(self._proposer, finish)).problem

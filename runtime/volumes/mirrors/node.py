@@ -18,13 +18,16 @@ from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
+from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
+from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.promotion import Complete, Promoter
 from runtime.volumes.mirrors.receiver import Receiver
 from runtime.volumes.mirrors.sender import PERIOD_S, Link
 from runtime.volumes.mirrors.services import KEEP_ROUND
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.mirrors.wire import SERVICE
 from runtime.volumes.mirrors.writer import GroupWriter, WriterDeps, map_live_copies
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
@@ -52,11 +55,20 @@ class NodeMirrors:
         caught_up: Callable[[], Awaitable[None]],
         period_s: float = PERIOD_S,
         complete: Complete | None = None,
+        is_unfenced: Callable[[], bool] = lambda: False,
     ) -> None:
         self._node_id = node_id = nodes.node_id
         self._fsm = fsm
         self._caught_up = caught_up
         self.store = store = MirrorStore(pool)
+        continuity = Continuity(store)
+        in_sync = InSyncDeps(
+            fsm=fsm,
+            proposer=proposer,
+            find_link=self.find_link,
+            measure_intact=continuity.measure,
+            is_unfenced=is_unfenced,
+        )
         self._deps = WriterDeps(
             fsm=fsm,
             proposer=proposer,
@@ -65,6 +77,8 @@ class NodeMirrors:
             store=store,
             uses=provider.uses,
             cleaner=cleaner,
+            tickets=TicketServer(nodes, in_sync),
+            continuity=continuity,
             period_s=period_s,
         )
         self._writers: dict[Hashable, GroupWriter] = {}
@@ -75,7 +89,7 @@ class NodeMirrors:
         self._promises = Promises(nodes, provider.state, report=promoter.report, prepare=promoter.prepare)
         nodes.serve(KEEP_ROUND, promoter.keep_round)
         nodes.serve(PULL_IMAGES, self._images.pull)
-        nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store).serve)
+        nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store, self._promises.is_following).serve)
 
     def list_links(self) -> list[tuple[VolumeGroup, Link]]:
         """Return the links of the groups that this node writes."""
@@ -118,6 +132,7 @@ class NodeMirrors:
         self._fsm.on_write(note_entry)
         try:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._deps.tickets.run)
                 workers = Workers(nursery)
                 while True:
                     changed, seen = trio.Event(), _select_tables(self._fsm.state)

@@ -13,8 +13,10 @@ from consensus.commands import ReportCopies, ReportReversion
 from consensus.log.features import COMPARED_AGES
 from consensus.model.copy_record import FoundCopy, copy_id, unique_name
 from consensus.model.namespace import short
+from consensus.queries.durable_responses import has_durable_routes
 from runtime.engine.errors import EngineError
 from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.services import KeepRequest, MirrorStatus, PrepareRequest
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore
@@ -67,6 +69,8 @@ class Promoter:
         # A user may delete the copies of an attempt that was given up, so the next attempt needs other names.
         attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"
         with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
+            if has_durable_routes(self._provider.state(), group.namespace):
+                await Continuity(self._store).begin(rounds, request.intact_s)
             is_last = group.failover is None
             return {
                 held.volume: await self.create_volume(key, held, attempt, is_last=is_last)

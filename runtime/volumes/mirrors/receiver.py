@@ -35,9 +35,12 @@ class _Refused(Exception):
 
 
 class Receiver:
-    """`state` returns the present state of this node's replica."""
+    """`state` returns the present state of this node's replica. `is_following` is that of Promises."""
 
-    def __init__(self, node_id: str, state: Callable[[], State], store: MirrorStore) -> None:
+    def __init__(
+        self, node_id: str, state: Callable[[], State], store: MirrorStore, is_following: Callable[[str, int], bool]
+    ) -> None:
+        self._is_following = is_following
         self._node_id = node_id
         self._state = state
         self._store = store
@@ -72,7 +75,8 @@ class Receiver:
         while True:
             rounds = [self._store.get_round(key) for key in held]
             is_current = all(each is not None and each.epoch == follow.epoch for each in rounds)
-            await wire.send(Reply(stamp=read_stamp(), held=held, is_current=is_current))
+            is_binding = self._is_following(follow.group, follow.epoch)
+            await wire.send(Reply(stamp=read_stamp(), held=held, is_current=is_current, is_binding=is_binding))
             offer = await wire.receive(Offer)
             self._check_writer(peer, follow)
             try:

@@ -58,6 +58,7 @@ class Rounds:
         subvolumes: the live data, by key.
         list_mirrors: returns the nodes that are the group's mirrors now.
         find_switches: returns the files that freeze the group's containers.
+        is_exact: returns whether responses rely on a round having every earlier write.
     """
 
     def __init__(
@@ -66,11 +67,13 @@ class Rounds:
         subvolumes: Mapping[str, Path],
         list_mirrors: Callable[[], Collection[str]],
         find_switches: Callable[[], Awaitable[Sequence[Path]]],
+        is_exact: Callable[[], bool] = lambda: False,
     ) -> None:
         self._store = store
         self._sources = {key: Source(path, store.get_folder(key)) for key, path in subvolumes.items()}
         self._list_mirrors = list_mirrors
         self._find_switches = find_switches
+        self._is_exact = is_exact
         self._lock = trio.Lock()
         self._newest: Round | None = None
         self._are_all_changing = True
@@ -218,8 +221,9 @@ class Rounds:
     async def _try(self, not_before_s: float) -> Round | None:
         earlier = {} if self._newest is None else self._newest.snapshots
         at_s, unchanged = trio.current_time(), dict[str, Snapshot]()
-        # Only a commit shows changes. Volumes that keep changing get by with that of their snapshots.
-        if not self._are_all_changing:
+        # Only a commit shows changes. Volumes that keep changing get by with that of their snapshots. But a
+        # snapshot alone may leave out a page that was written again while the kernel was writing it back.
+        if not self._are_all_changing or self._is_exact():
             at_s = await self._store.sync(not_before_s)
             unchanged = await self._store.run_blocking(self._select_unchanged, earlier)
         data_at_s = clock.now_s() - (trio.current_time() - at_s)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from collections.abc import Callable
 from typing import NoReturn
 
 import structlog
@@ -66,9 +67,13 @@ class Link:
         needs_person: whether that problem lasts until somebody changes the volume.
         failing_s, failed_s: the first and the last failure since a round arrived.
         heard_at_s: when the mirror last answered, or else the link began.
+        confirmed_s: if the mirror is promoted, it has all writes before this time.
+        unanswered_since_s: since when the mirror has owed progress; infinite while it is this node's turn.
     """
 
-    def __init__(self, nodes: Nodes, node_id: str, follow: Follow, rounds: Rounds, period_s: float = PERIOD_S) -> None:
+    def __init__(
+        self, nodes: Nodes, node_id: str, follow: Follow, rounds: Rounds, period_s: float, on_change: Callable[[], None]
+    ) -> None:
         self.node_id = node_id
         self.delivered: Delivery | None = None
         self.is_current: bool | None = None
@@ -76,6 +81,8 @@ class Link:
         self.needs_person = False
         self.began_s = self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
         self._logged_at_s = -math.inf
+        self.confirmed_s, self.unanswered_since_s = -math.inf, math.inf
+        self._on_change = on_change
         self._nodes = nodes
         self._follow = follow
         self._rounds = rounds
@@ -93,10 +100,15 @@ class Link:
         """Return after the next round, failure or greeting of the mirror."""
         await self._changed.wait()
 
-    async def deliver(self) -> Delivery:
-        """Send a round with all writes up to now without waiting for the period, and return when it has arrived."""
-        self._wanted_s = wanted_s = trio.current_time()
+    def hurry(self) -> None:
+        """Send a round with all writes up to now, without waiting for the period."""
+        self._wanted_s = trio.current_time()
         self._hurry.set()
+
+    async def deliver(self) -> Delivery:
+        """Hurry, and return when that round has arrived."""
+        self.hurry()
+        wanted_s = self._wanted_s
         while self.delivered is None or self.delivered.at_s < wanted_s:
             await self.wait_changed()
         return self.delivered
@@ -109,6 +121,7 @@ class Link:
             try:
                 await self._attempt()
             except (OSError, PoolUnavailable) as error:
+                self.unanswered_since_s = math.inf
                 self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
                 self._note_failure(f"on node {self._nodes.node_id}: {error}", isinstance(error, NestedSubvolume))
             if self.delivered is not before:
@@ -119,6 +132,7 @@ class Link:
     async def _attempt(self) -> None:
         """Send rounds over one connection, until the mirror fails. Raises the errors of this node's pool."""
         await self._rounds.open()
+        self._expect_progress()
         try:
             async with self._nodes.open_stream(self.node_id, SERVICE, self._follow) as stream:
                 await self._send_rounds(Wire(stream))
@@ -133,6 +147,9 @@ class Link:
             self._note_failure(f"node {self.node_id} does not answer: {error}")
         if self.failed_s - self.failing_s >= AWAY_S:
             await self._rounds.give_way(self.node_id)
+
+    def _expect_progress(self) -> None:
+        self.unanswered_since_s = min(self.unanswered_since_s, trio.current_time())
 
     def _note_failure(self, problem: str, needs_person: bool = False) -> None:
         self.failed_s = now_s = trio.current_time()
@@ -161,6 +178,7 @@ class Link:
 
     async def _send_round(self, wire: Wire, taken: Round) -> None:
         offer = self._make_offer(taken)
+        self._expect_progress()
         await wire.send(offer)
         is_full = False
         for part in offer.parts:
@@ -169,7 +187,11 @@ class Link:
                 parent = self._rounds.find_parent(self.node_id, part.key) if trusts_parent else ""
                 is_full |= not parent
                 await self._send_snapshot(wire, taken.snapshots[part.key], parent)
-        self._note_holdings(await self._read_reply(wire, _RECORD_S if self._sent_bytes else IDLE_S))
+        reply = await self._read_reply(wire, _RECORD_S if self._sent_bytes else IDLE_S)
+        self._note_holdings(reply)
+        self.unanswered_since_s = math.inf
+        if reply.is_binding:
+            self.confirmed_s = taken.at_s
         duration_s = trio.current_time() - taken.at_s
         if self.problem or self.delivered is None or is_full:
             volumes = sorted(self._follow.keys)
@@ -209,6 +231,7 @@ class Link:
                     await program.finish()
                 await wire.send(SliceEnd(is_last))
                 await self._read_reply(wire, _RECORD_S)
+                self.unanswered_since_s = trio.current_time()
 
     async def _read_reply(self, wire: Wire, timeout_s: float) -> Reply:
         with trio.fail_after(timeout_s):
@@ -224,5 +247,6 @@ class Link:
         self.is_current = reply.is_current
 
     def _notify(self) -> None:
+        self._on_change()
         self._changed.set()
         self._changed = trio.Event()

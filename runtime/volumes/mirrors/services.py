@@ -32,12 +32,14 @@ class PrepareRequest(Struct, frozen=True, kw_only=True):
     Attributes:
         rounds: by volume, the round to use. The request is refused if the mirror no longer has it.
         failover: the id of the failover that the copies are for; 0 for a handover.
+        intact_s: for a handover, as in `Confirmed`.
     """
 
     group: str
     epoch: int
     rounds: dict[str, str]
     failover: int = 0
+    intact_s: float = 0.0
 
 
 class KeepRequest(Struct, frozen=True):
@@ -67,6 +69,37 @@ class PromiseRequest(Struct, frozen=True):
     epochs: dict[str, int]
 
 
+class TicketRequest(Struct, frozen=True):
+    group: str
+    epoch: int
+
+
+class Ticket(Struct, frozen=True):
+    """Stands for a group's writes up to `at_s`. That time is by a clock which only tickets of the same `run` share."""
+
+    group: str
+    epoch: int
+    run: str
+    at_s: float
+
+
+class Confirmed(Struct, frozen=True):
+    """A writer's progress.
+
+    Attributes:
+        until_s: the writes of tickets up to this time may be acknowledged; None if those of the polled one may not.
+        intact_s: the volumes have lost no write for so many seconds.
+    """
+
+    until_s: float | None
+    intact_s: float
+
+
+POLL_S = 2.0
+TAKE_TICKET = Service("volume.take_ticket", TicketRequest, Ticket, 3.0, VOLUME_ERRORS)
+"""Asked of a group's writer, which responds at once and starts a round."""
+POLL_TICKET = Service("volume.poll_ticket", Ticket, Confirmed, POLL_S + 3.0, VOLUME_ERRORS)
+"""Responds when the ticket is confirmed, or after POLL_S."""
 MIRROR_STATUS = Service("volume.mirror_status", list[str], dict[str, MirrorStatus], 2.0, VOLUME_ERRORS)
 """Takes keys (`VolumeGroup.keys`), and answers by key. Those without a complete round are left out."""
 PREPARE = Service("volume.prepare", PrepareRequest, dict[str, str], 30.0, VOLUME_ERRORS)

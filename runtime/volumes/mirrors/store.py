@@ -2,6 +2,7 @@
 
     <pool>/mirrors/KEY/NAME    a snapshot of the volume with that key: taken here, or received
     <pool>/mirrors/.taken-KEY  on a writer, what `lineage` remembers of the snapshots that were taken here
+    <pool>/mirrors/.intact-KEY on a writer, what `continuity` remembers
     <pool>/mirrors/.record     the received snapshots that are complete and durable, and the round of each volume
 
 Only the record tells that a received snapshot is whole: `btrfs receive` marks it as complete before its data is on the
@@ -120,6 +121,9 @@ class MirrorStore:
     def _locate_taken(self, key: str) -> Path:
         return self.get_folder(f".taken-{key}")
 
+    def locate_intact(self, key: str) -> Path:
+        return self.get_folder(f".intact-{key}")
+
     async def list_keys(self) -> list[str]:
         """Return the keys that have a directory."""
         names = await self.run_blocking(os.listdir, self.get_folder(""))
@@ -209,7 +213,8 @@ class MirrorStore:
             # PREPARE must not begin while the record is written.
             self.received = {**self.received, key: Received()}
             await self._write({key: None})
-        await self.run_blocking(self._locate_taken(key).unlink, True)
+        for path in (self._locate_taken(key), self.locate_intact(key)):
+            await self.run_blocking(path.unlink, True)
         await self.run_blocking(_remove_folder, folder)
         return True
 

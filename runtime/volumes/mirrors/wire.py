@@ -85,6 +85,7 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         held: by key, the names of the whole snapshots, oldest first. Replies to slices lack it.
         is_current: whether the mirror has a round of this epoch.
+        is_binding: whether the mirror will not be promoted with an older round than it has now.
         blames_stream: as in ProgramFailed.
     """
 
@@ -93,6 +94,7 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_current: bool = False
     problem: str = ""
     blames_stream: bool = False
+    is_binding: bool = False
 
 
 class Wire:

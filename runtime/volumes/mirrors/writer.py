@@ -22,11 +22,13 @@ from runtime.engine.errors import EngineError
 from runtime.peers.nodes import Nodes
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.freezer import find_switches
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Link
 from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.mirrors.wire import Follow
 from runtime.volumes.uses import VolumeUses
 
@@ -41,6 +43,8 @@ class WriterDeps(Struct, frozen=True, kw_only=True):
     store: MirrorStore
     uses: VolumeUses
     cleaner: VolumeCleaner
+    tickets: TicketServer
+    continuity: Continuity
     period_s: float
 
 
@@ -80,10 +84,11 @@ class GroupWriter:
         """Run until cancelled."""
         store, keys = self._deps.store, self.group.keys
         subvolumes = {key: store.pool.get_subvolume(self._engine_names[name]) for name, key in keys.items()}
+        is_exact = partial(self._deps.tickets.is_serving, self.group.id, self.group.epoch)
         # The block ends if another holder, which acts on an older state, takes a key.
         while True:
             async with store.hold(subvolumes), trio.open_nursery() as nursery:
-                rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_switches)
+                rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_switches, is_exact)
                 workers, self.links = Workers(nursery), {}
                 while True:
                     self._changed = trio.Event()
@@ -94,8 +99,9 @@ class GroupWriter:
     def _plan(self, rounds: Rounds) -> dict[Hashable, tuple[str, Work]]:
         group, deps = self.group, self._deps
         follow, unit = Follow(group.id, group.epoch, group.keys), f"volume {group.volumes[0]}"
+        notify = partial(deps.tickets.notify, group.id, group.epoch)
         self.links = {
-            node_id: self.links.get(node_id) or Link(deps.nodes, node_id, follow, rounds, deps.period_s)
+            node_id: self.links.get(node_id) or Link(deps.nodes, node_id, follow, rounds, deps.period_s, notify)
             for node_id in group.mirror_ids
         }
         wanted: dict[Hashable, tuple[str, Work]] = {}
@@ -131,6 +137,7 @@ class GroupWriter:
             uses=deps.uses,
             cleaner=deps.cleaner,
             store=deps.store,
+            continuity=deps.continuity,
         ).run()
 
     async def _find_switches(self) -> Sequence[Path]:

@@ -59,6 +59,8 @@ class StoragePool:
         self.root = self.directory / place.ROOT
         self.file = self.directory / place.FILE
         self.changed = trio.Event()
+        self.mounted_at_s = float("-inf")
+        """When this daemon last mounted an existing pool, by trio's clock."""
         self._growth = growth or Growth()
         self._docker_host = docker_host
         self._lock = trio.Lock()
@@ -205,6 +207,8 @@ class StoragePool:
         # A database must start even if somebody has removed btrfs-progs.
         if not failure or self.exists:
             try:
+                if self.exists and not os.path.isdir(self.root / "volumes"):  # noqa: ASYNC240
+                    self.mounted_at_s = trio.current_time()
                 self._device, failure = await trio.to_thread.run_sync(self._open), ""
             except OSError as error:
                 reason = error.strerror or str(error)

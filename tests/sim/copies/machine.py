@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import trio
 
 from consensus import commands as c
-from consensus.log.errors import ConsensusError
+from consensus.log.errors import ConsensusError, OutcomeUnknown
 from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.model.task import HOLDER
@@ -32,8 +32,10 @@ from runtime.volumes.fence.keeper import FenceKeeper
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
+from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.sender import PERIOD_S, Delivery
 from runtime.volumes.mirrors.services import LEASE, PROMISE, MirrorStatus
+from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
 from runtime.volumes.uses import VolumeUses
 from tests.consensus.making import running
@@ -108,6 +110,7 @@ class Machine:
 
     Attributes:
         disk: the data by engine name. `held` has the rounds by key.
+        synced: `disk` as of the last round.
         containers: those that run, by the id of their task or holder.
     """
 
@@ -122,6 +125,8 @@ class Machine:
         self._rate = network.rng.uniform(0.99, 1.01)
         self._numbers = count(1)
         self._agent_pause = trio.CancelScope()
+        self.synced = {}
+        self.intact_since_s = 0.0
 
     # -- faults
 
@@ -146,6 +151,7 @@ class Machine:
     def power_off(self):
         self.kill()
         self.containers.clear()
+        self.intact_since_s = trio.current_time()
 
     def set_pool_failed(self, has_failed):
         """The database dies with its disk. Its holder stays."""
@@ -219,6 +225,16 @@ class Machine:
             self._links = []
             prepare = partial(self._prepare, member)
             self._promises = Promises(member, lambda: member.state, report=self._report_rounds, prepare=prepare)
+            self.tickets = TicketServer(
+                member,
+                InSyncDeps(
+                    fsm=member,
+                    proposer=SimpleNamespace(propose=partial(self._propose, member)),
+                    find_link=self._find_link,
+                    measure_intact=self._measure_intact,
+                    is_unfenced=lambda: False,
+                ),
+            )
             member.serve(PULL_IMAGES, lambda _: self._network.delay())
             member.serve(_RECEIVE, lambda request: self._receive(member, *request))
             nursery.start_soon(member.follow)
@@ -229,6 +245,24 @@ class Machine:
             nursery.start_soon(self._write_groups, member)
             self._network.changed.notify()
             task_status.started()
+
+    async def _propose(self, member, command):
+        """Some proposals get no answer. Half of these are applied later, even after the end of their daemon."""
+        network = self._network
+        if network.is_calm or network.rng.random() < 0.85:
+            return await member.propose(command)
+        await self.wait_awake()
+        if network.follows(self.name) and network.rng.random() < 0.5:
+            self._nursery.start_soon(self._commit_late, command)
+        await trio.sleep(network.rng.uniform(0, 5))
+        await self.wait_awake()
+        raise OutcomeUnknown("no answer")
+
+    async def _commit_late(self, command):
+        network = self._network
+        await trio.sleep(network.rng.uniform(0, 20))
+        await network.changed.wait_for(lambda: network.has_majority(network.leader))
+        network.commit(command)
 
     # -- the engine and the kernel
 
@@ -360,6 +394,13 @@ class Machine:
                     await member.watch.wait_past(member.index)
                 nursery.cancel_scope.cancel()
 
+    def _find_link(self, group_id, epoch, node_id):
+        links = (link for key, link in self._links if (key, link.epoch, link.node_id) == (group_id, epoch, node_id))
+        return next(links, None)
+
+    async def _measure_intact(self, keys):
+        return trio.current_time() - self.intact_since_s
+
     def _measure_lags(self):
         lags = {}
         for group_id, link in self._links:
@@ -388,6 +429,7 @@ class Machine:
                     nodes=member,
                     store=SimpleNamespace(sync=lambda _: self._take_time()),
                     uses=self._uses,
+                    continuity=SimpleNamespace(measure=self._measure_intact),
                     cleaner=SimpleNamespace(in_use=Counter()),
                 )
                 nursery.start_soon(steps.run)
@@ -401,6 +443,7 @@ class Machine:
             raise VolumeUnreachable("not the writer")
         if all(key not in self.held or self.held[key].at_s <= new.at_s for key, new in rounds.items()):
             self.held |= rounds
+        return self._promises.is_following(group_id, epoch)
 
     async def _report_rounds(self, keys):
         self.require_pool()
@@ -423,6 +466,7 @@ class Machine:
             raise VolumeUnreachable("another round")
         names = {name: f"hivemind_pool-{self.name}-{name}-{next(self._numbers)}" for name in rounds}
         self.disk |= {names[name]: held.data for name, held in rounds.items()}
+        self.intact_since_s = trio.current_time() - request.intact_s
         return names
 
 
@@ -433,6 +477,7 @@ class Link:
         self.node_id, self.problem, self.delivered = node_id, "", None
         self.epoch, self.needs_person = group.epoch, False
         self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
+        self.confirmed_s, self.unanswered_since_s = -math.inf, math.inf
         self._machine, self._member, self._group, self._engine_names = machine, member, group, engine_names
         self._changed, self._hurry = Signal(), trio.Event()
         self.wait_changed = self._changed.wait
@@ -441,9 +486,12 @@ class Link:
         """In place of `Rounds.record_own`. A former writer has no copy here until it receives one."""
         return self.delivered.round == round_id
 
+    def hurry(self):
+        self._hurry.set()
+
     async def deliver(self):
         wanted_s = trio.current_time()
-        self._hurry.set()
+        self.hurry()
         await self._changed.wait_for(lambda: self.delivered is not None and self.delivered.at_s >= wanted_s)
         return self.delivered
 
@@ -457,6 +505,7 @@ class Link:
                 self.failed_s = trio.current_time()
                 self.failing_s, self.problem = self.failing_s if self.problem else self.failed_s, str(error)
             self._changed.notify()
+            self._machine.tickets.notify(self._group.id, self.epoch)
             with trio.move_on_after(PERIOD_S):
                 await self._hurry.wait()
 
@@ -466,7 +515,11 @@ class Link:
         data = {key: self._machine.disk[self._engine_names[name]] for name, key in group.keys.items()}
         round_id = " ".join(str(row and row.at_s) for row in data.values())
         rounds = {key: Held(round_id, group.epoch, at_s, row) for key, row in data.items()}
-        await member.call(self.node_id, _RECEIVE, (member.node_id, group.id, group.epoch, rounds))
+        self._machine.synced = dict(self._machine.disk)
+        self.unanswered_since_s = min(self.unanswered_since_s, at_s)
+        if await member.call(self.node_id, _RECEIVE, (member.node_id, group.id, group.epoch, rounds)):
+            self.confirmed_s = at_s
+        self.unanswered_since_s = math.inf
         self.problem, self.heard_at_s = "", trio.current_time()
         duration_s = self.heard_at_s - at_s
         self.delivered = Delivery(round=round_id, at_s=at_s, duration_s=duration_s, size_bytes=0, is_full=False)

@@ -14,7 +14,6 @@ from types import SimpleNamespace
 import trio
 
 from consensus import commands as c
-from consensus.log.errors import OutcomeUnknown
 from consensus.model.database import DataFacts
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import find_stream
@@ -274,28 +273,6 @@ class DatabaseMachine(Machine):
         while server.is_running and not self.settings.allows_login:
             await fallback.step("failed", "the password is wrong")
             await trio.sleep(1.0)
-
-    def _find_link(self, group_id, epoch, node_id):
-        links = (link for key, link in self._links if key == group_id and link.epoch == epoch)
-        return next((link for link in links if link.node_id == node_id), None)
-
-    async def _propose(self, member, command):
-        """Some proposals get no answer. Half of these are applied later, even after the end of their daemon."""
-        network = self._network
-        if network.is_calm or network.rng.random() < 0.85:
-            return await member.propose(command)
-        await self.wait_awake()
-        if network.follows(self.name) and network.rng.random() < 0.5:
-            self._nursery.start_soon(self._commit_late, command)
-        await trio.sleep(network.rng.uniform(0, 5))
-        await self.wait_awake()
-        raise OutcomeUnknown("no answer")
-
-    async def _commit_late(self, command):
-        network = self._network
-        await trio.sleep(network.rng.uniform(0, 20))
-        await network.changed.wait_for(lambda: network.has_majority(network.leader))
-        network.commit(command)
 
     # -- as a mirror
 

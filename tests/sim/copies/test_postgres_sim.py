@@ -262,7 +262,7 @@ def confirm_without_a_round(monkeypatch):
 
 def promote_any_mirror(monkeypatch):
     for module in (failover, volume_writer):
-        monkeypatch.setattr(module, "explain_unconfirmed", lambda *_: "")
+        monkeypatch.setattr(module, "explain_missing_writes", lambda *_: "")
 
 
 @pytest.mark.slow

@@ -1,0 +1,97 @@
+"""Waits, on any node, until all that was written to a namespace's replicated volumes is safe from a failover."""
+
+from __future__ import annotations
+
+import math
+from weakref import WeakValueDictionary
+
+import trio
+
+from consensus.model.namespace import short
+from consensus.model.volume_group import CLOCK_RATIO, VolumeGroup
+from consensus.queries.durable_responses import list_gated_groups
+from consensus.replica.state_machine import StateMachine
+from runtime.backoff import Backoff
+from runtime.peers.nodes import Nodes
+from runtime.volumes.mirrors.services import POLL_TICKET, TAKE_TICKET, Ticket, TicketRequest
+from runtime.volumes.results import VolumeError, VolumeUnreachable
+
+TIMEOUT_S = 50.0
+"""Longer than a writer waits for a mirror, and shorter than the proxy's usual timeouts."""
+
+
+class NotConfirmed(Exception):
+    """The writes may be lost. The message says why."""
+
+
+class _Progress:
+    """What one run of a writer has confirmed. Responses share a poll, because a peer handles few calls at once."""
+
+    def __init__(self) -> None:
+        self.polling = trio.Lock()
+        self.confirmed_s = -math.inf
+        """By the writer's clock."""
+        self.intact_since_s = math.inf
+        """By this node's clock."""
+        self.failures = 0
+
+
+class Barrier:
+    def __init__(self, fsm: StateMachine, nodes: Nodes) -> None:
+        self._fsm = fsm
+        self._nodes = nodes
+        self._progress: WeakValueDictionary[str, _Progress] = WeakValueDictionary()
+
+    async def wait(self, namespace: str, began_s: float) -> None:
+        """Return when the writes from `began_s` of trio's clock until now may be acknowledged. Raises NotConfirmed."""
+        intact_since: dict[str, float] = {}
+        problems: dict[str, str] = {}
+
+        def list_unconfirmed() -> list[VolumeGroup]:
+            groups = list_gated_groups(self._fsm.state, namespace)
+            return [group for group in groups if not group.keys.keys() <= intact_since.keys()]
+
+        async def confirm(group: VolumeGroup) -> None:
+            try:
+                intact_since.update(dict.fromkeys(group.keys, await self._confirm(group)))
+            except VolumeError as error:
+                problems[group.id] = f": {error}"
+
+        pauses, groups = Backoff(first_s=0.05, last_s=0.5), list_unconfirmed()
+        with trio.move_on_after(TIMEOUT_S):
+            while groups:
+                async with trio.open_nursery() as nursery:
+                    for group in groups:
+                        nursery.start_soon(confirm, group)
+                for name, since_s in intact_since.items():
+                    if since_s > began_s:
+                        raise NotConfirmed(f"volume {short(name)} has failed over, or its machine has restarted")
+                if groups := list_unconfirmed():
+                    await trio.sleep(pauses.next_s())
+            return
+        late = (list_unconfirmed() or groups)[0]
+        cause = problems.get(late.id, "")
+        raise NotConfirmed(f"volume {short(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}")
+
+    async def _confirm(self, group: VolumeGroup) -> float:
+        """Wait for the group's writes up to now, and return since when it has lost none. Raises VolumeError."""
+        ticket = await self._nodes.call(group.writer, TAKE_TICKET, TicketRequest(group.id, group.epoch))
+        progress = self._progress.setdefault(ticket.run, _Progress())
+        failures = progress.failures
+        async with progress.polling:
+            while progress.confirmed_s < ticket.at_s:
+                if progress.failures != failures:
+                    raise VolumeUnreachable(f"node {group.writer} does not confirm writes")
+                await self._poll(group.writer, ticket, progress)
+            return progress.intact_since_s
+
+    async def _poll(self, writer: str, ticket: Ticket, progress: _Progress) -> None:
+        try:
+            confirmed = await self._nodes.call(writer, POLL_TICKET, ticket)
+        except VolumeError:
+            progress.failures += 1
+            raise
+        if confirmed.until_s is not None:
+            progress.confirmed_s = confirmed.until_s
+            # A response that was delayed only makes this time later, which is safe.
+            progress.intact_since_s = trio.current_time() - confirmed.intact_s / CLOCK_RATIO

@@ -1,0 +1,214 @@
+"""Tells on a group's writer when its writes are safe from a failover, and keeps the record of in-sync mirrors true.
+
+Responses wait for all mirrors that the log may name, as with Kafka's in-sync replicas. So the order is:
+
+    wait for a mirror → it has a round with all earlier writes → record it
+    remove it from the record → only then stop waiting for it
+
+Times are by trio's clock.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus.commands import SetInSync
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.copy_records import is_away
+from consensus.queries.durable_responses import requires_mirror
+from consensus.queries.volume_groups import has_lost_writer, list_placed_users
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.volumes.mirrors.sender import Link
+from runtime.volumes.mirrors.services import POLL_S, Confirmed, Ticket
+from runtime.volumes.results import VolumeUnreachable
+
+log = structlog.get_logger()
+
+CATCH_UP_S = 5.0
+"""How long responses wait for a mirror that is not in sync yet. One with slower rounds does not become so."""
+SILENT_S = 10.0
+"""How long an in-sync mirror may fail or be silent. The restart of its daemon takes less."""
+LONGEST_WAIT_S = 30.0
+"""How long responses wait for any other reason. A writer whose pool has failed counts as lost before that."""
+_FORGET_S = 2 * LONGEST_WAIT_S
+_TICK_S = 0.5
+
+
+class InSyncDeps(Struct, frozen=True, kw_only=True):
+    """What the groups of a node share.
+
+    Attributes:
+        find_link: `(group id, epoch, node id)` → the link that sends the rounds, if this node has one.
+        measure_intact: as `Continuity.measure`.
+        is_unfenced: whether an admin lets this node's writers serve without a leader.
+    """
+
+    fsm: StateMachine
+    proposer: Proposer
+    find_link: Callable[[str, int, str], Link | None]
+    measure_intact: Callable[[Collection[str]], Awaitable[float]]
+    is_unfenced: Callable[[], bool]
+
+
+class InSyncMirrors:
+    """Lasts for one epoch of `group`."""
+
+    def __init__(self, group: VolumeGroup, deps: InSyncDeps) -> None:
+        self._group = group
+        self._deps = deps
+        self._run = secrets.token_hex(8)
+        # A command of the previous daemon may still be on its way, and a removed mirror may be added again.
+        named = () if group.in_sync is None or group.in_sync.epoch != group.epoch else group.in_sync.node_ids
+        self._awaited = dict.fromkeys((*group.mirror_ids, *named), trio.current_time())
+        """The mirrors that responses wait for, and since when."""
+        self._tickets: deque[float] = deque()
+        self._changed = trio.Event()
+        self._has_ticket = trio.Event()
+
+    def issue_ticket(self) -> Ticket:
+        """Return a ticket for all writes up to now, and have them sent."""
+        self._tickets.append(trio.current_time())
+        self._has_ticket.set()
+        return Ticket(self._group.id, self._group.epoch, self._run, self._tickets[-1])
+
+    async def poll(self, ticket: Ticket) -> Confirmed:
+        """Return the progress once it covers the ticket, or after POLL_S. Raises VolumeUnreachable."""
+        with trio.move_on_after(POLL_S):
+            while ticket.run == self._run and self._compute_confirmed_s() < ticket.at_s:
+                await self._changed.wait()
+        intact_s = await self._deps.measure_intact(self._group.keys.values())
+        if ticket.run != self._run or self._find_group() is None:
+            raise VolumeUnreachable(f"node {self._group.writer} has restarted, or no longer writes the volumes")
+        confirmed_s = self._compute_confirmed_s()
+        return Confirmed(confirmed_s if confirmed_s >= ticket.at_s else None, intact_s)
+
+    def notify(self) -> None:
+        """Note a change of a link."""
+        self._changed.set()
+        self._changed = trio.Event()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._request_rounds)
+            while True:
+                if (group := self._find_group()) is not None:
+                    self._admit_mirrors(group)
+                    await self._update_record(group)
+                self._drop_tickets()
+                await trio.sleep(_TICK_S)
+
+    def _find_group(self) -> VolumeGroup | None:
+        """Return the present row; None if another node may be the writer by now."""
+        state = self._deps.fsm.state
+        group = state.volume_groups.get(self._group.id)
+        if group is None or group.epoch != self._group.epoch or group.failover or has_lost_writer(state, group):
+            return None
+        # This node may be the last to learn that its handover has finished.
+        return None if group.is_stopping and not list_placed_users(state, group) else group
+
+    def _find_link(self, node_id: str) -> Link | None:
+        return self._deps.find_link(self._group.id, self._group.epoch, node_id)
+
+    def _get_confirmed_s(self, node_id: str) -> float:
+        link = self._find_link(node_id)
+        return -math.inf if link is None else link.confirmed_s
+
+    def _compute_confirmed_s(self) -> float:
+        """Return the time up to which writes may be acknowledged."""
+        if self._awaited:
+            return min(map(self._get_confirmed_s, self._awaited))
+        return -math.inf if requires_mirror(self._deps.fsm.state, self._group.namespace) else trio.current_time()
+
+    def _drop_tickets(self) -> None:
+        until_s = max(self._compute_confirmed_s(), trio.current_time() - _FORGET_S)
+        while self._tickets and self._tickets[0] <= until_s:
+            self._tickets.popleft()
+
+    # -- rounds
+
+    async def _request_rounds(self) -> None:
+        """Start a round for all waiting responses together.
+
+        Clients that a round has released soon write again. A round that starts with the first of them makes the others
+        wait for two. So it is delayed for them, but never until a response has waited for as long as a round takes.
+        """
+        expected, took_s, ended_s = 0, 0.0, -math.inf
+        while True:
+            await self._wait_for_tickets(1)
+            with trio.move_on_at(min(self._tickets[0] + took_s, ended_s + took_s / 2)):
+                await self._wait_for_tickets(expected)
+            began_s, served = trio.current_time(), len(self._tickets)
+            for link in filter(None, map(self._find_link, self._awaited)):
+                link.hurry()
+            with trio.move_on_after(POLL_S):
+                while self._compute_confirmed_s() < began_s:
+                    await self._changed.wait()
+            self._drop_tickets()
+            ended_s = trio.current_time()
+            expected, took_s = served + len(self._tickets), ended_s - began_s
+
+    async def _wait_for_tickets(self, count: int) -> None:
+        while len(self._tickets) < count:
+            self._has_ticket = trio.Event()
+            await self._has_ticket.wait()
+
+    # -- the record
+
+    def _admit_mirrors(self, group: VolumeGroup) -> None:
+        """Begin to wait for the mirrors that keep up, or for any that works if responses cannot do without."""
+        state, now_s = self._deps.fsm.state, trio.current_time()
+        is_stuck = not self._awaited and requires_mirror(state, group.namespace)
+        for node_id in group.mirror_ids:
+            link = self._find_link(node_id)
+            if node_id in self._awaited or link is None or link.problem or is_away(state, node_id):
+                continue
+            if now_s - link.confirmed_s < (LONGEST_WAIT_S if is_stuck else CATCH_UP_S):
+                self._awaited[node_id] = now_s
+                link.hurry()
+
+    async def _update_record(self, group: VolumeGroup) -> None:
+        recorded = group.in_sync_ids
+        complete = [
+            node_id
+            for node_id in group.mirror_ids
+            if node_id in self._awaited
+            and (node_id in recorded or self._get_confirmed_s(node_id) >= self._awaited[node_id])
+        ]
+        failed = {node_id for node_id in self._awaited if self._has_failed(group, node_id)}
+        if failed.issuperset(complete) and requires_mirror(self._deps.fsm.state, group.namespace):
+            # Responses would wait anyway, so these stay the mirrors that may take over.
+            failed.difference_update(complete)
+        wanted = [node_id for node_id in complete if node_id not in failed]
+        if (failed or wanted != recorded) and await self._record(group, wanted):
+            for node_id in sorted(failed):
+                log.warning("replica_out_of_sync", volumes=group.volumes, node=node_id)
+                del self._awaited[node_id]
+            self.notify()
+
+    async def _record(self, group: VolumeGroup, node_ids: Collection[str]) -> bool:
+        """Return whether no other mirror can be promoted automatically any more."""
+        command = SetInSync(group.id, group.epoch, group.in_sync_version, tuple(node_ids))
+        attempt = await try_command(self._deps.proposer, command)
+        return attempt.is_accepted or (not attempt.is_answered and (group.fence == "off" or self._deps.is_unfenced()))
+
+    def _has_failed(self, group: VolumeGroup, node_id: str) -> bool:
+        """Return whether to give a mirror up. One that is in sync stays so while no response waits for it."""
+        is_down, is_recorded = is_away(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
+        if node_id not in group.mirror_ids or (is_down and not is_recorded):
+            return True
+        confirmed_s, now_s = self._get_confirmed_s(node_id), trio.current_time()
+        if (oldest_s := next((at_s for at_s in self._tickets if at_s > confirmed_s), None)) is None:
+            return False
+        waited_s, link = now_s - max(oldest_s, self._awaited[node_id]), self._find_link(node_id)
+        is_silent = link is not None and now_s - link.unanswered_since_s > SILENT_S
+        return is_down or is_silent or waited_s > (LONGEST_WAIT_S if is_recorded else CATCH_UP_S)

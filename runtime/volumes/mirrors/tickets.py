@@ -1,0 +1,65 @@
+"""Serves the tickets of durable responses, for all groups that this node writes."""
+
+from __future__ import annotations
+
+import trio
+
+from consensus.queries.durable_responses import list_gated_groups
+from consensus.store import lookups
+from runtime.peers.nodes import Nodes
+from runtime.supervision.workers import Workers
+from runtime.volumes.mirrors.in_sync import InSyncDeps, InSyncMirrors
+from runtime.volumes.mirrors.services import POLL_TICKET, TAKE_TICKET, Confirmed, Ticket, TicketRequest
+from runtime.volumes.results import VolumeUnreachable
+
+_GATING_TABLES = ("volume_groups", "volume_policies", "databases", "jobs", "specs", "app_volumes", "task_volumes")
+
+
+class TicketServer:
+    def __init__(self, nodes: Nodes, deps: InSyncDeps) -> None:
+        self._node_id = nodes.node_id
+        self._deps = deps
+        self._groups: dict[tuple[str, int], InSyncMirrors] = {}
+        nodes.serve(TAKE_TICKET, self._issue)
+        nodes.serve(POLL_TICKET, self._poll)
+
+    def is_serving(self, group_id: str, epoch: int) -> bool:
+        return (group_id, epoch) in self._groups
+
+    def notify(self, group_id: str, epoch: int) -> None:
+        """Note a change of one of the group's links."""
+        if (mirrors := self._groups.get((group_id, epoch))) is not None:
+            mirrors.notify()
+
+    async def run(self) -> None:
+        """Run until cancelled. The replica must have caught up."""
+        try:
+            async with trio.open_nursery() as nursery:
+                workers = Workers(nursery)
+                while True:
+                    await self._deps.fsm.wait_for_change(**self._follow_state(workers))
+        finally:
+            self._groups = {}
+
+    def _follow_state(self, workers: Workers) -> dict[str, object]:
+        """Start and stop the work for groups, and return the tables that it depends on."""
+        state = self._deps.fsm.state
+        namespaces = list(state.list_terms(lookups.DURABLE_APPS))
+        gated = (group for name in namespaces for group in list_gated_groups(state, name))
+        own = {(group.id, group.epoch): group for group in gated if group.writer == self._node_id}
+        self._groups = {key: self._groups.get(key) or InSyncMirrors(group, self._deps) for key, group in own.items()}
+        workers.update({key: (f"volume {group.volumes[0]}", self._groups[key].run) for key, group in own.items()})
+        if not state.volume_groups:
+            return state.select("volume_groups")
+        return state.select("apps", *(_GATING_TABLES if namespaces else ()))
+
+    async def _issue(self, request: TicketRequest) -> Ticket:
+        return self._require(request.group, request.epoch).issue_ticket()
+
+    async def _poll(self, ticket: Ticket) -> Confirmed:
+        return await self._require(ticket.group, ticket.epoch).poll(ticket)
+
+    def _require(self, group_id: str, epoch: int) -> InSyncMirrors:
+        if (mirrors := self._groups.get((group_id, epoch))) is None:
+            raise VolumeUnreachable(f"node {self._node_id} does not write the volumes now")
+        return mirrors
