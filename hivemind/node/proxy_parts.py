@@ -18,9 +18,11 @@ from runtime.node.conditions import NodeConditions
 from runtime.proxy.access_log import READ_REQUESTS, AccessLog
 from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
+from runtime.proxy.gate import ResponseGate
 from runtime.proxy.observer import DomainObserver
 from runtime.proxy.prober import Prober
 from runtime.supervision.supervisor import Part
+from runtime.volumes.mirrors.barrier import Barrier
 
 
 class ProxyParts:
@@ -42,6 +44,7 @@ class ProxyParts:
 
         to_api, self.api_connections = trio.open_memory_channel[trio.SocketStream](0)
         requests = config.data_dir / "proxy" / "requests.log"
+        self._barrier = Barrier(core.fsm, core.nodes, caught_up)
         self.driver = ProxyDriver(
             node_id=node_id,
             fsm=fsm,
@@ -52,6 +55,7 @@ class ProxyParts:
             api=certificates.answers_at,
             # HAProxy ends TLS, so the API could not verify the certificates of clients.
             to_api=to_api.send if config.tls_client_ca is None else None,
+            gate=ResponseGate(self._barrier.wait).serve,
             certificates=certificates.served,
             secret=secret,
             token_key=token_key,
@@ -74,6 +78,7 @@ class ProxyParts:
     def list_parts(self) -> list[Part]:
         return [
             Part("proxy", self.driver.run),
+            Part("durable-responses", self._barrier.run),
             Part("access-log", self._log.run),
             Part("domain-observer", self._observer.run),
         ]

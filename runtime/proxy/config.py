@@ -21,7 +21,7 @@ from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, wildcar
 from consensus.model.quantity import duration_s
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit, cut_responses, forward_auth, login, pages
+from runtime.proxy import apache_hashes, body_limit, cut_responses, durable, forward_auth, login, pages
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
@@ -243,6 +243,8 @@ def compile_config(
         scripts[forward_auth.FILE] = script
         lines = forward_auth.write_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
         backends.append((forward_auth.FRONTEND, _section(f"frontend {forward_auth.FRONTEND}", lines)))
+    if twins := durable.write_map(targets):
+        scripts[durable.FILE] = durable.write_script(surroundings.folder)
     has_logins = bool(apps_with_login) and not logins.problem and any(each.route.login_groups for each in targets)
     sections = [("", _global(surroundings, scripts, [login.define_key(logins)] if has_logins else []))]
     ports = (("http", listening.http_port), ("https", listening.https_port))
@@ -256,6 +258,7 @@ def compile_config(
                 has_paths=bool(plain.paths),
                 has_guards=bool(guards),
                 has_addresses=has_addresses,
+                has_twins=bool(twins),
                 has_logins=bool(apps_with_login),
             )
             sections.append((name, _section(f"frontend {name}", lines)))
@@ -271,6 +274,7 @@ def compile_config(
             **pages.make_files(target.page for target in targets),
             "certificates.list": _certificates(targets, served, surroundings.folder),
             GUARDS: "".join(f"{line}\n" for line in sorted(_list_guards(targets, access, clients))),
+            **({durable.MAP: twins} if twins else {}),
             **guards,
             **scripts,
             cut_responses.FILE: cut_responses.SCRIPT,
@@ -380,6 +384,9 @@ def _sections(
             "http-request set-log-level silent",
             f"server api {server_address(f'unix@{surroundings.api_socket}')}",
         ]
+    if target.route.durable_responses:
+        twin = durable.name_backend(target)
+        sections.append((twin, _section(f"backend {twin}", [*durable.write_rules(target), *rules])))
     return [*sections, (name, _section(f"backend {name}", rules))]
 
 
@@ -455,6 +462,7 @@ def _frontend(
     has_paths: bool,
     has_guards: bool,
     has_addresses: bool,
+    has_twins: bool,
     has_logins: bool,
 ) -> Iterator[str]:
     """The rules for all requests: who the client is, and which target has the longest path of the domain."""
@@ -504,6 +512,8 @@ def _frontend(
         if proxies or not is_https:
             challenge = f"{{ path_beg {CHALLENGES} }} !{{ {backend} -m end :{PLAIN} }}"
             yield f"use_backend challenges if {challenge}"
+        if has_twins:
+            yield durable.write_choice(backend, condition, folder)
         yield f"use_backend %[{backend}]" + (f" if {condition}" if condition else "")
     yield "default_backend no-route"
 
@@ -694,6 +704,8 @@ def list_servers(target: RouteTarget, addresses: Mapping[str, Mapping[str, str]]
     if (verifier := target.verifier) is not None:
         name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
         servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
+    if target.route.durable_responses:
+        servers[durable.name_backend(target)] = servers[target.name]
     return servers
 
 

@@ -112,6 +112,7 @@ class ProxyDriver:
         bind: the address of the daemon; see `addresses_of`.
         api, secret, token_key: as in `ThisNode`.
         to_api: hands a connection for the API's domain to the API; None if this node must not serve that domain.
+        gate: confirms durable responses.
         requests: the file of the access log.
         local_overlay: this node's part of the overlay, if it takes part.
         caught_up: returns when this node's replica of the state is up to date. Until then, a proxy that runs goes on.
@@ -134,6 +135,7 @@ class ProxyDriver:
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
         to_api: Handler | None = None,
+        gate: Handler | None = None,
     ) -> None:
         self._to_api = to_api
         self._fsm = fsm
@@ -155,7 +157,7 @@ class ProxyDriver:
         self._has_logins = False
         self._secret_names: set[str] = set()
         """Of the secrets with the users of routes, without their namespaces."""
-        self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0])
+        self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0], gate=gate)
         self._node = ThisNode(
             node_id=node_id,
             addresses=addresses_of(bind),

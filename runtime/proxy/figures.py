@@ -15,6 +15,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from runtime.proxy.durable import name_target
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.plan import app_of
 
@@ -166,7 +167,7 @@ def _continued(
                 if new is not _NONE and target in probes:
                     new = _without(new, probes[target])
                 _add(apps, totals.apps, app, new)
-                _add(routes, totals.routes, target, new)
+                _add(routes, totals.routes, name_target(target), new)
     return Totals(apps, replicas, routes)
 
 

@@ -14,6 +14,7 @@ import structlog
 import trio
 
 from consensus.model.http_route import HttpRoute
+from runtime.proxy.durable import name_target
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.login import NO_LOGINS, STREAMS, Logins
 
@@ -63,7 +64,7 @@ class LoginStreams:
         if not ended:
             return
         listed = _STREAM.findall(await self._haproxy.ask(f"@!{worker} show sess"))
-        streams = [stream for stream, client, target in listed if (client, target) in ended]
+        streams = [stream for stream, client, backend in listed if (client, name_target(backend)) in ended]
         for stream in streams:
             await self._haproxy.ask(f"@!{worker} shutdown session {stream}")
         if streams:

@@ -27,19 +27,23 @@ _ACCEPT_PAUSE_S = 0.1
 
 
 class Relays:
-    """One socket for each replica and port, and one for the API.
+    """One socket for each replica and port, one for the API, and one for durable responses.
 
     Args:
         folder: is made for the sockets.
         user: who may connect beside the daemon's own user.
+        gate: serves the socket of durable responses.
         idle_s: close a connection after this long without data.
     """
 
-    def __init__(self, folder: Path, dialer: Dialer, *, user: str | None, idle_s: float = 3600.0) -> None:
+    def __init__(
+        self, folder: Path, dialer: Dialer, *, user: str | None, gate: Handler | None = None, idle_s: float = 3600.0
+    ) -> None:
         self.api_path = folder / "api"
         self._folder = folder
         self._dialer = dialer
         self._user = user
+        self._gate = gate
         self._idle_s = idle_s
         self._workers: Workers | None = None
         self._listeners: dict[Path, trio.SocketListener] = {}
@@ -54,6 +58,8 @@ class Relays:
         wanted: dict[Path, Handler] = {self.path(backend): partial(self._connect, backend) for backend in backends}
         if api is not None:
             wanted[self.api_path] = api
+        if self._gate is not None:
+            wanted[self._folder / "durable"] = self._gate
         self._workers = self._workers or Workers(nursery)
         try:
             for path in wanted.keys() - self._listeners.keys():

@@ -12,6 +12,7 @@ from pathlib import Path
 import trio
 
 from runtime.proxy.config import GUARDS, TUNNELS
+from runtime.proxy.durable import name_target
 from runtime.proxy.haproxy import Haproxy
 
 _SERVERS = 4
@@ -45,7 +46,7 @@ async def count_requests(haproxy: Haproxy, worker: int) -> Counter[str]:
 async def list_streams(haproxy: Haproxy, worker: int) -> dict[str, str]:
     """Return the target of each open request and WebSocket, by its id for `shutdown session`."""
     answer = await haproxy.ask(f"@!{worker} show sess")
-    return dict(await trio.to_thread.run_sync(_STREAM.findall, answer))
+    return await trio.to_thread.run_sync(lambda: {key: name_target(name) for key, name in _STREAM.findall(answer)})
 
 
 async def read_guards(haproxy: Haproxy, worker: int, folder: Path) -> frozenset[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Awaitable, Callable
 from weakref import WeakValueDictionary
 
 import trio
@@ -37,10 +38,20 @@ class _Progress:
 
 
 class Barrier:
-    def __init__(self, fsm: StateMachine, nodes: Nodes) -> None:
+    """`caught_up` returns once the replica has caught up. Before, it may lack volumes."""
+
+    def __init__(self, fsm: StateMachine, nodes: Nodes, caught_up: Callable[[], Awaitable[None]]) -> None:
+        self._caught_up = caught_up
+        self._is_current = trio.Event()
         self._fsm = fsm
         self._nodes = nodes
         self._progress: WeakValueDictionary[str, _Progress] = WeakValueDictionary()
+
+    async def run(self) -> None:
+        """Run until cancelled. The leader is asked only once, so that writes continue during elections."""
+        await self._caught_up()
+        self._is_current.set()
+        await trio.sleep_forever()
 
     async def wait(self, namespace: str, began_s: float) -> None:
         """Return when the writes from `began_s` of trio's clock until now may be acknowledged. Raises NotConfirmed."""
@@ -57,8 +68,10 @@ class Barrier:
             except VolumeError as error:
                 problems[group.id] = f": {error}"
 
-        pauses, groups = Backoff(first_s=0.05, last_s=0.5), list_unconfirmed()
+        pauses, groups = Backoff(first_s=0.05, last_s=0.5), list[VolumeGroup]()
         with trio.move_on_after(TIMEOUT_S):
+            await self._is_current.wait()
+            groups = list_unconfirmed()
             while groups:
                 async with trio.open_nursery() as nursery:
                     for group in groups:
@@ -69,6 +82,8 @@ class Barrier:
                 if groups := list_unconfirmed():
                     await trio.sleep(pauses.next_s())
             return
+        if not groups:
+            raise NotConfirmed("this node has not reached a leader since its start")
         late = (list_unconfirmed() or groups)[0]
         cause = problems.get(late.id, "")
         raise NotConfirmed(f"volume {short(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}")

@@ -71,6 +71,7 @@ class Proxies:
         self.container_address = f"{block}.100"
         self.certificates = Certificates()
         self.token_key = bytes(32)
+        self.gate = None
         self.conditions = {node_id: NodeConditions() for node_id in self.addresses}
         self.drivers: dict[str, ProxyDriver] = {}
         self.drains: dict[str, RequestDrain] = {}
@@ -116,6 +117,7 @@ class Proxies:
             local_overlay=lambda state, node_id: None,
             conditions=self.conditions[node_id],
             caught_up=self.cluster.caught_up,
+            gate=lambda stream: self.gate(stream),
         )
         nodes = Nodes(node_id, self.peers.channel(node_id), lambda: 0)
         self.drains[node_id] = RequestDrain(nodes, lambda: self.cluster.fsm.state, driver.find_busy, driver.may_choose)

@@ -36,9 +36,10 @@ ALERT = AlertKind.RESPONSES_UNCONFIRMED.id_of("default")
 
 class ProxyMachine(Machine):
     async def _write_groups(self, member):
-        self.barrier = Barrier(member, member)
+        self.barrier = Barrier(member, member, member.caught_up.wait)
         await member.caught_up.wait()
         member.nursery.start_soon(self.tickets.run)
+        member.nursery.start_soon(self.barrier.run)
         await super()._write_groups(member)
 
     def power_off(self):

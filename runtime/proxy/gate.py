@@ -1,0 +1,73 @@
+"""Tells the script of `durable` when a response may leave. Workers of an earlier daemon speak this protocol, too.
+
+daemon   ready
+proxy    NAMESPACE AGE        the milliseconds since the request was sent to the replica
+daemon   confirmed | failed   without a verdict, the script asks again
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import structlog
+import trio
+
+from runtime.supervision.containment import contained
+from runtime.volumes.mirrors.barrier import NotConfirmed
+
+log = structlog.get_logger()
+
+MOST_WAITING = 1000
+"""Responses of one namespace. Each takes a file descriptor and some memory of the daemon."""
+_QUESTION = re.compile(rb"([!-~]+) ([0-9]+)\n")
+_QUESTION_BYTES = 512
+_QUESTION_S = 30.0
+_LOG_AGAIN_S = 1.0
+
+
+class ResponseGate:
+    """`wait` is `Barrier.wait`."""
+
+    def __init__(self, wait: Callable[[str, float], Awaitable[None]]) -> None:
+        self._wait = wait
+        self._waiting: Counter[str] = Counter()
+        self._logged_at_s = -math.inf
+
+    async def serve(self, stream: trio.SocketStream) -> None:
+        # The proxy closes the connection when its client has left.
+        with contained("durable responses"), suppress(trio.BrokenResourceError):
+            async with stream:
+                greeted_s = trio.current_time()
+                await stream.send_all(b"ready\n")
+                if question := _QUESTION.fullmatch(await _read_line(stream)):
+                    is_confirmed = await self._decide(question[1].decode(), greeted_s - int(question[2]) / 1000)
+                    await stream.send_all(b"confirmed\n" if is_confirmed else b"failed\n")
+
+    async def _decide(self, namespace: str, began_s: float) -> bool:
+        self._waiting[namespace] += 1
+        try:
+            if self._waiting[namespace] > MOST_WAITING:
+                raise NotConfirmed(f"more than {MOST_WAITING} responses are waiting")
+            await self._wait(namespace, began_s)
+        except NotConfirmed as error:
+            if trio.current_time() >= self._logged_at_s + _LOG_AGAIN_S:
+                self._logged_at_s = trio.current_time()
+                log.warning("response_not_confirmed", namespace=namespace, reason=str(error))
+            return False
+        finally:
+            self._waiting -= Counter([namespace])
+        return True
+
+
+async def _read_line(stream: trio.SocketStream) -> bytes:
+    line = b""
+    with trio.move_on_after(_QUESTION_S):
+        async for data in stream:
+            line += data
+            if b"\n" in line or len(line) > _QUESTION_BYTES:
+                break
+    return line
