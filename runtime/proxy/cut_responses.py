@@ -15,7 +15,9 @@ from __future__ import annotations
 FILE = "cut_responses.lua"
 RULES = (
     "filter lua.cut_responses",
-    "http-response lua.watch_response if { fc_http_major eq 2 } !{ res.fhdr(content-length) -m found } !{ status 101 }",
+    "http-response lua.watch_response if { fc_http_major eq 2 } !{ res.fhdr(content-length) -m found } !{ status 101 }"
+    # `durable` aborts responses on purpose, and compression removes their length after this rule.
+    " || { fc_http_major eq 2 } { var(txn.durable_confirmed) -m found }",
 )
 """The lines of a frontend with HTTP/2. No `http-response` rule may follow them."""
 SCRIPT = """\

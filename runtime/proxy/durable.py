@@ -118,12 +118,9 @@ function Gate:await(position)
 end
 
 -- HAProxy only appends to held bytes, and spins once they touch the end of its buffer. This moves them to the start.
-function Gate:compact(message, size)
-  if self.compacted_at ~= self.sent and message:output() == 0 then
-    local body = message:body() or ""
-    assert(#body < size or message:set(body) == size, "the response could not be moved")
-    self.compacted_at = self.sent
-  end
+local function compact(message, size)
+  local body = message:body() or ""
+  assert(#body < size or message:set(body) == size, "the response could not be moved")
 end
 
 function Gate:http_payload(txn, message)
@@ -131,8 +128,11 @@ function Gate:http_payload(txn, message)
   self:await(has_ended and END or self.sent + size)
   local most = has_ended and self.confirmed < END and size - 1 or size
   local count = math.max(0, math.min(most, self.confirmed - self.sent), size - TAIL_BYTES)
-  if count == 0 and size > 0 and not has_ended then
-    self:compact(message, size)
+  if count == 0 and size > 0 and not has_ended and self.compacted_at ~= self.sent and message:output() == 0 then
+    compact(message, size)
+    -- HAProxy 3 resumes reading only after it has sent something.
+    count = size == TAIL_BYTES and 1 or 0
+    self.compacted_at = self.sent + count
   end
   self.sent = self.sent + count
   return count

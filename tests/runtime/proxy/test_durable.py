@@ -168,7 +168,7 @@ async def test_random_streams_arrive_intact_and_waiting_does_not_spin(tmp_path, 
                 await trio.sleep(rng.choice([0, 0.005]))
             shop.verdict = None
             await app.send_all(b"4\r\ndone\r\n")
-            await until(lambda client=client, size=sum(map(len, pieces)): len(client.output) > size - 17_000)
+            await until(lambda client=client, pieces=pieces: len(client.output) > sum(map(len, pieces)) - 17_000)
             await trio.sleep(0.1)
             streams = await shop.net.haproxy("n1").ask("@1 show sess")
             assert int(re.search(r":writes .* calls=(\d+)", streams)[1]) < 2000
