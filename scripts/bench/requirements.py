@@ -17,6 +17,7 @@ PACKAGES = {
     "docker-registry": "docker-registry",
     "etcd": "etcd-server",
     "haproxy": "haproxy",
+    "nginx": "nginx",
     "ip": "iproute2",
     "iperf3": "iperf3",
     "mkfs.btrfs": "btrfs-progs",

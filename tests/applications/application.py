@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -77,11 +77,15 @@ class Application(ABC):
         assert acknowledged <= set(keys), f"lost: {sorted(acknowledged - set(keys))}"
         assert len(keys) == len(set(keys)), f"duplicates in {keys}"
 
-    def wait_until_served(self) -> None:
-        def visit() -> httpx2.Response:
-            return self.visitor.get("/", follow_redirects=True).raise_for_status()
+    def list_lost(self, keys: Sequence[str]) -> list[str]:
+        """Return those of `keys` that are missing or damaged. After a failover, unacknowledged items may be, too."""
+        return sorted(set(keys) - set(self.read_keys()))
 
-        wait_until(visit, WAIT_S, f"the home page of {self.name}", poll_s=0.5, errors=FAILURES)
+    def visit_home(self) -> httpx2.Response:
+        return self.visitor.get("/", follow_redirects=True).raise_for_status()
+
+    def wait_until_served(self) -> None:
+        wait_until(self.visit_home, WAIT_S, f"the home page of {self.name}", poll_s=0.5, errors=FAILURES)
 
     @contextmanager
     def keep_writing(self, pause_s: float = 1.0) -> Iterator[list[Exception]]:

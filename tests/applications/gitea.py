@@ -7,6 +7,7 @@ import itertools
 import os
 import re
 import subprocess
+from collections.abc import Sequence
 
 from tests.applications.application import FAILURES, Application, RequestFailed, make_content
 from tests.applications.visitor import WAIT_S
@@ -75,6 +76,16 @@ class Gitea(Application):
             assert self.visitor.get(attachment["browser_download_url"]).raise_for_status().content == make_content(key)
             keys.append(key)
         return [key for key in keys if key in listed]
+
+    def list_lost(self, keys: Sequence[str]) -> list[str]:
+        attachments = self.visitor.get(f"{_REPOSITORY}/issues/1/assets").raise_for_status().json()
+        links = {each["name"].removesuffix(".txt"): each["browser_download_url"] for each in attachments}
+
+        def is_intact(key: str) -> bool:
+            urls = links[key], f"{_REPOSITORY}/raw/latest.txt?ref={key}"
+            return all(self.visitor.get(url).content == make_content(key) for url in urls)
+
+        return [key for key in keys if key not in links or not is_intact(key)]
 
     def _git(self, *arguments: str) -> str:
         visitor = self.visitor

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import xmlrpc.client
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -17,12 +18,15 @@ class WordPress(Application):
     name, images, port = "wordpress", ("wordpress:latest", "mariadb:10"), 80
 
     def set_up(self) -> None:
+        self.run_installer()
+        self._log_in()
+        self._update_slowly()
+
+    def run_installer(self) -> None:
         form = {"weblog_title": "Blog", "user_name": _USER, "admin_email": "owner@example.com", "blog_public": "0"}
         form |= {"admin_password": _PASSWORD, "admin_password2": _PASSWORD}
         assert "Success!" in self.visitor.post("/wp-admin/install.php?step=2", data=form, timeout=WAIT_S).text
         self.wait_until_served()
-        self._log_in()
-        self._update_slowly()
 
     def run_journey(self) -> None:
         self._log_in()
@@ -40,6 +44,10 @@ class WordPress(Application):
             assert self.visitor.get(upload["link"]).raise_for_status().content == make_content(key)
             keys.append(key)
         return keys
+
+    def list_lost(self, keys: Sequence[str]) -> list[str]:
+        links = {each["title"].removesuffix(".txt"): each["link"] for each in self._call("wp.getMediaLibrary")}
+        return [key for key in keys if key not in links or self.visitor.get(links[key]).content != make_content(key)]
 
     def _log_in(self) -> None:
         self.visitor.cookies.clear()

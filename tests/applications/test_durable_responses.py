@@ -1,0 +1,175 @@
+"""Gitea, WordPress and ntfy under constant reads and writes, while their nodes lose power or are cut off.
+
+Every other victim is the leader, and each has a volume of every application. HIVEMIND_FAULTS sets the number of faults.
+"""
+
+import os
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from tests.applications.application import FAILURES
+from tests.applications.gitea import Gitea
+from tests.applications.ntfy import Ntfy
+from tests.applications.platforms import Hivemind, open_platform
+from tests.applications.wordpress import WordPress
+from tests.e2e.copied_databases import NOT_YET, Site
+from tests.support.waiting import wait_until
+
+FAULTS = int(os.environ.get("HIVEMIND_FAULTS", "20"))
+WAIT_S = 300.0
+VOLUMES = {"gitea": ("files", "database"), "wordpress": ("files", "database"), "ntfy": ("messages",)}
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.btrfs,
+    pytest.mark.haproxy,
+    pytest.mark.soak,
+    pytest.mark.timeout(1800 + 600 * FAULTS),
+]
+
+
+class Durable(Hivemind):
+    def _deploy(self, kind):
+        with self.find_template(kind.name).open("a") as template:
+            template.write("x-hivemind: {durable_responses: true}\n")
+        return super()._deploy(kind)
+
+
+class Faults:
+    def __init__(self, platform):
+        self.platform, self.cluster, self.site = platform, platform.cluster, Site(platform.cluster, ExitStack())
+        self.applications = [platform.install(kind) for kind in (Gitea, WordPress, Ntfy)]
+        self.failures = []
+        self._rng = random.Random(0)
+        self.applications[0].set_up()
+        self.applications[1].run_installer()
+        for application in self.applications:
+            application.visitor.timeout = 150
+
+    def strike(self, number):
+        """Cause one fault and end it. Returns the acknowledged writes that it has lost."""
+        cluster, site, is_cut = self.cluster, self.site, number // 2 % 2 == 0
+        victim = self._prepare(of_leader=bool(number % 2))
+        counts = [len(each.acknowledged) for each in self.applications]
+        site.away.add(victim)
+        survivors = sorted(set(cluster.numbers) - {victim})
+        for application in self.applications:
+            application.visitor.address = cluster.node(self._rng.choice(survivors)).address
+        with self._keep_visiting() as failures:
+            self._wait_for_writes()
+            role = "leader" if cluster.leader(site.door) == victim else "follower"
+            began_s = time.monotonic()
+            site.cut_power(victim) if is_cut else cluster.lab.partition([victim], survivors)
+            self._wait_for_copies(lambda copies: copies["writer"] != cluster.node(victim).name)
+            self._wait_for_writes()
+            took_s = time.monotonic() - began_s
+        lost = self.list_lost(counts)
+        written = sum(len(each.acknowledged) for each in self.applications) - sum(counts)
+        print(
+            f"fault {number + 1}, {'power cut' if is_cut else 'partition'} of a {role}: {took_s:.0f} s,"
+            f" of {written} writes lost: {lost}"
+        )
+        for name, at_s, duration_s, error in failures:
+            print(f"  {name}, sent at {at_s - began_s:+.1f} s, failed after {duration_s:.1f} s: {str(error)[:120]!r}")
+            self.failures.append(error)
+        with self.platform.trust_registry():
+            site.boot(victim) if is_cut else cluster.lab.unpartition()
+        site.wait_whole()
+        return lost
+
+    def list_lost(self, counts=(0, 0, 0)):
+        """`counts`: how many of each application's first writes to skip."""
+        pairs = zip(self.applications, counts, strict=True)
+        return [f"{each.name} {key}" for each, count in pairs for key in each.list_lost(each.acknowledged[count:])]
+
+    def _prepare(self, *, of_leader):
+        """Return the victim, once it writes a volume of each stack and all volumes would fail over."""
+        self._wait_protected()
+        leader = self.cluster.leader(self.site.door)
+        victim = leader if of_leader else self._rng.choice([each for each in self.cluster.numbers if each != leader])
+        node, moved = self.cluster.node(victim).name, False
+        for stack, volumes in VOLUMES.items():
+            if all(self._read_copies(stack, volume)["writer"] != node for volume in volumes):
+                self.site.call("POST", f"/volumes/{self._rng.choice(volumes)}/move?namespace={stack}", {"node": node})
+                moved = True
+        if moved:
+            self._wait_protected()
+        return victim
+
+    def _read_copies(self, stack, volume):
+        return self.site.call("GET", f"/volumes/{volume}?namespace={stack}")["replication"]
+
+    def _wait_for_copies(self, condition):
+        for place in ((stack, volume) for stack, volumes in VOLUMES.items() for volume in volumes):
+            wait_until(
+                lambda place=place: condition(self._read_copies(*place)),
+                WAIT_S,
+                lambda place=place: f"{place}: {self._read_copies(*place)}",
+                poll_s=1.5,
+                errors=NOT_YET,
+            )
+
+    def _wait_protected(self):
+        self._wait_for_copies(
+            lambda copies: copies["auto_failover"] and not copies["move"] and copies["ready"] == copies["wanted"]
+        )
+        for application in self.applications:
+            application.wait_until_served()
+
+    def _wait_for_writes(self):
+        counts = {each: len(each.acknowledged) + 2 for each in self.applications}
+
+        def list_stuck():
+            return [each.name for each, count in counts.items() if len(each.acknowledged) < count]
+
+        wait_until(lambda: not list_stuck(), WAIT_S, lambda: f"writes to {list_stuck()}")
+
+    @contextmanager
+    def _keep_visiting(self):
+        failures, stop = [], threading.Event()
+
+        def repeat(name, request, pause_s):
+            while not stop.wait(pause_s):
+                began_s = time.monotonic()
+                try:
+                    request()
+                except FAILURES as error:
+                    failures.append((name, began_s, time.monotonic() - began_s, error))
+
+        with ThreadPoolExecutor(2 * len(self.applications)) as pool:
+            clients = [pool.submit(repeat, f"{each.name} write", each.write, 0.3) for each in self.applications]
+            clients += [pool.submit(repeat, f"{each.name} read", each.visit_home, 1.0) for each in self.applications]
+            try:
+                yield failures
+            except BaseException:
+                print(f"the last failed requests: {failures[-10:]}")
+                raise
+            finally:
+                stop.set()
+            for client in clients:
+                client.result()
+
+
+def is_refusal(error):
+    """The proxy responds with 503 only to a request that it has passed to no replica."""
+    return "'503 " in str(error) or "error: 503" in str(error)
+
+
+def test_no_acknowledged_write_is_lost(tmp_path):
+    with open_platform(Durable, tmp_path, hosts=3) as platform:
+        faults = Faults(platform)
+        for number in range(FAULTS):
+            assert faults.strike(number) == []
+        assert faults.list_lost() == []
+        print("acknowledged and intact:", {each.name: len(each.acknowledged) for each in faults.applications})
+        assert list(filter(is_refusal, faults.failures)) == []
+
+
+def test_writes_are_lost_without_the_option(tmp_path):
+    with open_platform(Hivemind, tmp_path, hosts=3) as platform:
+        faults = Faults(platform)
+        assert any(faults.strike(number) for number in range(FAULTS))
